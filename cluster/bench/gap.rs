@@ -1,7 +1,7 @@
 //! Measures the longest time without an acknowledged write, for example during a leader failover.
 
 use crate::load;
-use crate::request::{Bench, map};
+use crate::request::{Bench, into_object};
 use parking_lot::Mutex;
 use saltern_consensus::handle::ProposeRequest;
 use serde_json::{Map, Value, json};
@@ -25,8 +25,9 @@ struct AckStats {
     count: u64,
 }
 
-/// Writes continuously for `duration`. Returns the longest gap between two acknowledgements as
-/// `gap_ms`, and the number of acknowledgements as `count`.
+/// Measures how long writes stall, for example during a failover, by writing continuously for
+/// `duration`. Returns the longest gap between two acknowledgements as `gap_ms`, and the number of
+/// acknowledgements as `count`.
 ///
 /// Never fails, because refused writes are retried.
 pub async fn longest(bench: &Bench, duration: Duration) -> anyhow::Result<Map<String, Value>> {
@@ -34,7 +35,7 @@ pub async fn longest(bench: &Bench, duration: Duration) -> anyhow::Result<Map<St
     let started = clock.monotonic();
 
     let end = started + duration;
-    let stats = Arc::new(Mutex::new(Seen { last: started, longest: Duration::ZERO, count: 0 }));
+    let stats = Arc::new(Mutex::new(AckStats { last: started, longest: Duration::ZERO, count: 0 }));
     let mut writers = JoinSet::new();
     for number in 0..WRITERS {
         let bench = bench.clone();
@@ -42,8 +43,9 @@ pub async fn longest(bench: &Bench, duration: Duration) -> anyhow::Result<Map<St
         let stats = Arc::clone(&stats);
         writers.spawn(async move {
             while clock.monotonic() < end {
-                let write =
-                    bench.consensus.propose(ProposeRequest::control(load::note(&bench, number)));
+                let write = bench
+                    .consensus
+                    .propose(ProposeRequest::control(load::mine_write(&bench, number)));
 
                 // A write that outlasts the measurement does not count.
                 let remaining = end.saturating_sub(clock.monotonic());
@@ -67,5 +69,5 @@ pub async fn longest(bench: &Bench, duration: Duration) -> anyhow::Result<Map<St
 
     // The time from the last acknowledgement to the end also counts as a gap.
     let longest = stats.longest.max(end.saturating_sub(stats.last));
-    Ok(map(json!({ "gap_ms": longest.as_secs_f64() * 1e3, "count": stats.count })))
+    Ok(into_object(json!({ "gap_ms": longest.as_secs_f64() * 1e3, "count": stats.count })))
 }

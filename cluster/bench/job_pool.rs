@@ -3,7 +3,7 @@
 use anyhow::Context;
 use parking_lot::Mutex;
 use saltern_delivery::submit::Jobs;
-use saltern_wire::api::Submit;
+use saltern_wire::api::SubmitJobRequest;
 use saltern_wire::io::{Entropy, draw};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::target::{Target, TargetKind};
@@ -19,28 +19,28 @@ const TTL_MS: u64 = 3_600_000;
 pub struct JobPool {
     jobs: Arc<Jobs>,
     entropy: Arc<dyn Entropy>,
-    outstanding: Mutex<VecDeque<Owed>>,
+    outstanding: Mutex<VecDeque<OutstandingReturns>>,
 }
 
-/// An open job, with the range of minion ordinals (`next..=last`) that have not been handed out
-/// yet.
+/// An open job, with the minions whose returns the benchmark has yet to send. They are the range
+/// `next..=last` of ordinals, the numbers that the cluster assigns to accepted minions.
 struct OutstandingReturns {
     jid: JobId,
     next: u32,
     last: u32,
 }
 
-impl Stock {
+impl JobPool {
     /// Creates a pool without any jobs.
     pub fn new(jobs: Arc<Jobs>, entropy: Arc<dyn Entropy>) -> Self {
-        Self { jobs, entropy, owed: Mutex::default() }
+        Self { jobs, entropy, outstanding: Mutex::default() }
     }
 
     /// Opens one job for all minions. Returns its jid and the number of targeted minions.
     ///
     /// Fails if the job cannot be submitted.
     pub async fn open(&self) -> anyhow::Result<(JobId, u32)> {
-        let submit = Submit {
+        let submit = SubmitJobRequest {
             target: Target { kind: TargetKind::Glob, expression: "*".into() },
             function: "test.ping".into(),
             arguments: Vec::new(),
@@ -63,9 +63,9 @@ impl Stock {
     ///
     /// Fails if a job cannot be submitted.
     pub async fn reserve(&self, returns: u64) -> anyhow::Result<()> {
-        while self.left() < returns {
+        while self.outstanding_count() < returns {
             let (jid, minions) = self.open().await?;
-            self.owed.lock().push_back(Owed { jid, next: 1, last: minions });
+            self.outstanding.lock().push_back(OutstandingReturns { jid, next: 1, last: minions });
         }
         Ok(())
     }
@@ -79,23 +79,23 @@ impl Stock {
             if let Some(next) = self.take_one() {
                 return Ok(next);
             }
-            self.lay_in(1).await?;
+            self.reserve(1).await?;
         }
     }
 
     fn take_one(&self) -> Option<(JobId, Ordinal)> {
-        let mut owed = self.owed.lock();
-        let first = owed.front_mut()?;
+        let mut outstanding = self.outstanding.lock();
+        let first = outstanding.front_mut()?;
         let taken = (first.jid, Ordinal(first.next));
         first.next += 1;
         if first.next > first.last {
-            owed.pop_front();
+            outstanding.pop_front();
         }
         Some(taken)
     }
 
     fn outstanding_count(&self) -> u64 {
-        self.owed.lock().iter().map(|owed| u64::from(owed.last + 1 - owed.next)).sum()
+        self.outstanding.lock().iter().map(|job| u64::from(job.last + 1 - job.next)).sum()
     }
 }
 

@@ -1,16 +1,16 @@
 //! Simulated writers and minions that put load on the Raft log from inside a master.
 
 use crate::job_pool::{for_job, outcome, parts};
-use crate::request::{Bench, map};
+use crate::request::{Bench, into_object};
 use crate::tally::Tally;
 use anyhow::Context;
 use saltern_consensus::handle::{ProposeError, ProposeRequest};
-use saltern_delivery::inbox::Asker;
+use saltern_delivery::inbox::InboxCaller;
 use saltern_store::command::{Command, KeyCommand, MineCommand};
 use saltern_wire::cast;
 use saltern_wire::crypto::Identity;
 use saltern_wire::io::draw;
-use saltern_wire::job::{Recorded, ReturnPart};
+use saltern_wire::job::{ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_BYTES_MAX;
 use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::session::CallError;
@@ -28,15 +28,15 @@ const PAYLOAD_BYTES: usize = 256;
 /// The size of one return in [`fill`], in bytes. This is typical for the result of `pkg.list`.
 const FILL_BYTES: usize = 32 * 1024;
 
-/// The number of minions that send returns concurrently in [`fill`]. Together their returns stay
-/// below the inbox's capacity.
+/// The number of minions that send returns concurrently in [`fill`]. Together their returns fit
+/// into the inbox, the master's queue of returns that wait for a Raft commit.
 const FILLERS: u32 = 128;
 
-/// The number of minions that send returns of the maximum size concurrently. More would exceed the
-/// inbox's capacity and be refused.
+/// The number of minions that send returns of the maximum size concurrently. More would overflow
+/// the master's queue of uncommitted returns and be refused.
 const LARGE_SENDERS: u32 = 2;
 
-/// The time limit for one call to the inbox.
+/// The time limit for one attempt to hand a job return to the master and get it committed.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause before a refused call is retried.
@@ -63,7 +63,7 @@ pub fn mine_write(bench: &Bench, writer: u32) -> Command {
 /// Fails if a key submission is rejected or cannot be committed.
 pub async fn prepare(bench: &Bench, desired: u32) -> anyhow::Result<Map<String, Value>> {
     let entropy = Arc::clone(&bench.io.entropy);
-    let existing = accepted(bench);
+    let existing = accepted_count(bench);
     let mut enrolling = JoinSet::new();
     for number in existing..desired {
         let identity = Identity::from_seed(draw(&*entropy));
@@ -93,7 +93,7 @@ pub async fn prepare(bench: &Bench, desired: u32) -> anyhow::Result<Map<String, 
         enrolled??;
     }
 
-    Ok(map(json!({ "minions": accepted(bench) })))
+    Ok(into_object(json!({ "minions": accepted_count(bench) })))
 }
 
 /// Returns the number of accepted minions.
@@ -111,7 +111,8 @@ pub async fn single(
     duration: Duration,
 ) -> anyhow::Result<Map<String, Value>> {
     let write = |bench: Bench, writer: u32| async move {
-        let written = bench.consensus.propose(ProposeRequest::control(note(&bench, writer))).await;
+        let written =
+            bench.consensus.propose(ProposeRequest::control(mine_write(&bench, writer))).await;
         match written {
             Ok(committed) => committed.applied.map(|_| true).map_err(anyhow::Error::from),
             Err(ProposeError::Busy | ProposeError::NoQuorum) => Ok(false),
@@ -121,8 +122,9 @@ pub async fn single(
     run_writers(bench, writers, duration, write).await
 }
 
-/// Measures small job returns, which the inbox batches into log entries. Each of `writers` minions
-/// waits for its return to be committed before it sends the next, for `duration`.
+/// Measures small job returns, several of which the master batches into one Raft log entry. For
+/// `duration`, each of `writers` minions waits for its return to be committed before it sends the
+/// next. Returns their count and latencies.
 ///
 /// Fails if a job cannot be opened or a return is rejected.
 pub async fn batched(
@@ -134,8 +136,8 @@ pub async fn batched(
     let write = move |bench: Bench, _: u32| {
         let small = Arc::clone(&small);
         async move {
-            let (jid, ordinal) = bench.stock.take().await?;
-            give_back(&bench, ordinal, for_job(&small, jid)).await.map(|refused| refused == 0)
+            let (jid, ordinal) = bench.job_pool.take().await?;
+            send_return(&bench, ordinal, for_job(&small, jid)).await.map(|refused| refused == 0)
         }
     };
     run_writers(bench, writers, duration, write).await
@@ -146,15 +148,16 @@ pub async fn batched(
 ///
 /// Fails if the job cannot be opened or a return is rejected.
 pub async fn returns_of_one_job(bench: &Bench) -> anyhow::Result<Map<String, Value>> {
-    let (jid, minions) = bench.stock.open().await?;
+    let (jid, minions) = bench.job_pool.open().await?;
     let small = Arc::new(parts(&outcome(PAYLOAD_BYTES, &*bench.io.entropy))?);
     let started = bench.io.clock.monotonic();
     let mut senders = JoinSet::new();
     for ordinal in 1..=minions {
         let bench = bench.clone();
         let small = Arc::clone(&small);
-        senders
-            .spawn(async move { give_back(&bench, Ordinal(ordinal), for_job(&small, jid)).await });
+        senders.spawn(
+            async move { send_return(&bench, Ordinal(ordinal), for_job(&small, jid)).await },
+        );
     }
 
     let mut refused = 0;
@@ -163,7 +166,7 @@ pub async fn returns_of_one_job(bench: &Bench) -> anyhow::Result<Map<String, Val
     }
 
     let took = bench.io.clock.monotonic().saturating_sub(started);
-    Ok(map(json!({ "count": minions, "seconds": took.as_secs_f64(), "refused": refused })))
+    Ok(into_object(json!({ "count": minions, "seconds": took.as_secs_f64(), "refused": refused })))
 }
 
 /// Adds `mib` MiB of job returns to the replicated state, and returns the time taken as `seconds`.
@@ -185,9 +188,11 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
                 })
                 .is_ok()
             {
-                let (jid, ordinal) = bench.stock.take().await?;
+                // Take a job and a minion that has yet to return for it. Then send a generated
+                // result, split into parts, as that minion's return.
+                let (jid, ordinal) = bench.job_pool.take().await?;
                 let parts = parts(&outcome(FILL_BYTES, &*bench.io.entropy))?;
-                give_back(&bench, ordinal, for_job(&parts, jid)).await?;
+                send_return(&bench, ordinal, for_job(&parts, jid)).await?;
             }
             anyhow::Ok(())
         });
@@ -198,7 +203,7 @@ pub async fn fill(bench: &Bench, mib: u64) -> anyhow::Result<Map<String, Value>>
     }
 
     let took = bench.io.clock.monotonic().saturating_sub(started);
-    Ok(map(json!({ "seconds": took.as_secs_f64() })))
+    Ok(into_object(json!({ "seconds": took.as_secs_f64() })))
 }
 
 /// Measures the latency of key revocations by alternately rejecting and accepting one key for
@@ -213,18 +218,19 @@ pub async fn revoke(
     let sent_bytes = Arc::new(AtomicU64::new(0));
     let mut senders = JoinSet::new();
     if large {
-        let huge = Arc::new(parts(&outcome(RETURN_BYTES_MAX - 1024, &*bench.io.entropy))?);
+        // Stay 1 KiB below the limit on the size of a return.
+        let large_return = Arc::new(parts(&outcome(RETURN_BYTES_MAX - 1024, &*bench.io.entropy))?);
         for _ in 0..LARGE_SENDERS {
             let bench = bench.clone();
-            let huge = Arc::clone(&huge);
+            let large_return = Arc::clone(&large_return);
             let sent_bytes = Arc::clone(&sent_bytes);
-            senders.spawn(async move { send_large(&bench, &huge, &sent_bytes).await });
+            senders.spawn(async move { send_large(&bench, &large_return, &sent_bytes).await });
         }
     }
 
     // Use the last key. The first minions are the ones that send returns, which would be refused
     // while their key is rejected.
-    let victim = bench
+    let toggled_key = bench
         .consensus
         .tables()
         .keys()
@@ -233,7 +239,7 @@ pub async fn revoke(
         .context("there is a key: prepare first")?;
 
     // Time one key change after another.
-    let target = (victim.minion.clone(), victim.fingerprint());
+    let target = (toggled_key.minion.clone(), toggled_key.fingerprint());
     let mut reject = true;
     let tally = {
         let mut tally = Tally::default();
@@ -249,7 +255,7 @@ pub async fn revoke(
             };
             let started = clock.monotonic();
             bench.consensus.propose(ProposeRequest::control(Command::Key(command))).await?;
-            tally.note(clock.monotonic().saturating_sub(started));
+            tally.record(clock.monotonic().saturating_sub(started));
             reject = !reject;
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
@@ -263,7 +269,7 @@ pub async fn revoke(
     }
 
     senders.abort_all();
-    let mut response = tally.answer(duration);
+    let mut response = tally.summary(duration);
     response.insert(
         "large_mib".into(),
         json!(sent_bytes.load(Ordering::Relaxed) as f64 / f64::from(1 << 20)),
@@ -275,10 +281,10 @@ pub async fn revoke(
 /// does. Adds the bytes to `sent`. Returns only on an error.
 async fn send_large(bench: &Bench, parts: &[ReturnPart], sent: &AtomicU64) -> anyhow::Result<()> {
     loop {
-        let (jid, ordinal) = bench.stock.take().await?;
+        let (jid, ordinal) = bench.job_pool.take().await?;
         for part in for_job(parts, jid) {
             let bytes = part.body.len() as u64;
-            give_back(bench, ordinal, vec![part]).await?;
+            send_return(bench, ordinal, vec![part]).await?;
             sent.fetch_add(bytes, Ordering::Relaxed);
         }
     }
@@ -317,7 +323,7 @@ where
                 }
 
                 if write(bench.clone(), writer).await? {
-                    tally.note(clock.monotonic().saturating_sub(write_started));
+                    tally.record(clock.monotonic().saturating_sub(write_started));
                 } else {
                     tally.refused += 1;
                     tokio::time::sleep(REFUSED_PAUSE).await;
@@ -331,11 +337,11 @@ where
         total.add(tally??);
     }
 
-    Ok(total.answer(clock.monotonic().saturating_sub(started)))
+    Ok(total.summary(clock.monotonic().saturating_sub(started)))
 }
 
-/// Sends the `parts` of a return of the minion `ordinal` to the inbox, and retries until they are
-/// recorded. Returns the number of refused attempts.
+/// Submits the `parts` of a job return on behalf of the minion with the number `ordinal`. Retries
+/// while the master is busy or has no quorum, and returns the number of refused attempts.
 async fn send_return(
     bench: &Bench,
     ordinal: Ordinal,
@@ -343,11 +349,12 @@ async fn send_return(
 ) -> anyhow::Result<u64> {
     let mut refused = 0;
     loop {
-        let asker = Asker { ordinal, deadline: bench.io.clock.monotonic() + CALL_WITHIN };
-        match bench.inbox.record(asker, parts.clone()).await {
+        let caller = InboxCaller { ordinal, deadline: bench.io.clock.monotonic() + CALL_TIMEOUT };
+        match bench.inbox.record(caller, parts.clone()).await {
             Ok((verdicts, _)) => {
-                let is_recorded =
-                    |verdict: &Recorded| matches!(verdict, Recorded::Committed | Recorded::Part);
+                let is_recorded = |verdict: &ReturnVerdict| {
+                    matches!(verdict, ReturnVerdict::Committed | ReturnVerdict::Part)
+                };
                 anyhow::ensure!(
                     verdicts.iter().all(is_recorded),
                     "returns for {} got {verdicts:?}",

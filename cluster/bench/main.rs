@@ -19,20 +19,24 @@ mod request;
 mod tally;
 
 use clap::Parser;
-use request::{Bench, answer_all};
-use saltern_cluster::program::{Arguments, main_beside};
+use request::{Bench, serve_requests};
+use saltern_cluster::program::{Arguments, run_command_with_hook};
 use std::process::ExitCode;
 
 /// The environment variable with the path of the socket for benchmark requests.
 const SOCKET_VARIABLE: &str = "SALTERN_BENCH_SOCKET";
 
-/// The allocator, the same as in `saltern-master`. Thousands of entries and batches of 100 KiB and
-/// more are allocated and freed each second, across threads. With the C library's allocator, that
-/// was a third of the cost of a return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// The allocator, the same as in `saltern-master`. Thousands of log entries and write batches of
+/// 100 KiB and more are allocated and freed each second, across threads. With the C library's
+/// allocator, that was a third of the cost of storing a job return
+/// (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs `raft-member`: a normal master that also serves benchmark requests, on the Unix socket that
+/// the environment variable `SOCKET_VARIABLE` names.
 fn main() -> ExitCode {
+    // The master starts its own executable again to render pillar. In that case, be the worker.
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }
@@ -46,15 +50,17 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("raft-member: cannot start: {error}");
+
+            // `EX_OSERR` of sysexits.h.
             return ExitCode::from(71);
         }
     };
 
     // Run a normal master, and serve benchmark requests once it has started.
     let socket = std::env::var_os(SOCKET_VARIABLE);
-    let code = runtime.block_on(main_beside(arguments, |node| {
+    let code = runtime.block_on(run_command_with_hook(arguments, |node| {
         if let Some(socket) = socket {
-            node.tasks().spawn(answer_all(
+            node.tasks().spawn(serve_requests(
                 socket.into(),
                 Bench::new(node),
                 node.stopping().clone(),

@@ -1,7 +1,7 @@
 //! Serves the benchmark's requests on a Unix socket. Each request and each response is one line of
 //! JSON.
 
-use crate::job_pool::Stock;
+use crate::job_pool::JobPool;
 use crate::{gap, load};
 use anyhow::Context;
 use saltern_consensus::handle::Consensus;
@@ -60,7 +60,7 @@ pub struct Bench {
     pub consensus: Consensus,
     pub inbox: Inbox,
     pub io: Io,
-    pub stock: Arc<Stock>,
+    pub job_pool: Arc<JobPool>,
 }
 
 impl Bench {
@@ -70,42 +70,42 @@ impl Bench {
         let clock = Arc::clone(&node.io.clock);
         let rejections = Arc::clone(node.consensus.rejections());
         let inbox = Inbox::start(replica, clock, rejections, node.tasks(), node.stopping());
-        let stock = Arc::new(Stock::new(Arc::clone(&node.jobs), Arc::clone(&node.io.entropy)));
-        Self { consensus: node.consensus.clone(), inbox, io: node.io.clone(), stock }
+        let job_pool = Arc::new(JobPool::new(Arc::clone(&node.jobs), Arc::clone(&node.io.entropy)));
+        Self { consensus: node.consensus.clone(), inbox, io: node.io.clone(), job_pool }
     }
 
     /// Runs the measurement or action that `request` names, and returns its results.
-    async fn handle(&self, request: Question) -> anyhow::Result<Map<String, Value>> {
+    async fn handle(&self, request: BenchRequest) -> anyhow::Result<Map<String, Value>> {
         match request {
-            Question::Where => Ok(self.position()),
-            Question::Prepare { minions } => load::prepare(self, minions).await,
-            Question::Single { writers, millis } => {
+            BenchRequest::Where => Ok(self.raft_status()),
+            BenchRequest::Prepare { minions } => load::prepare(self, minions).await,
+            BenchRequest::Single { writers, millis } => {
                 load::single(self, writers, Duration::from_millis(millis)).await
             }
-            Question::LayIn { returns } => {
-                self.stock.lay_in(returns).await?;
+            BenchRequest::LayIn { returns } => {
+                self.job_pool.reserve(returns).await?;
                 Ok(Map::new())
             }
-            Question::Batched { writers, millis } => {
+            BenchRequest::Batched { writers, millis } => {
                 load::batched(self, writers, Duration::from_millis(millis)).await
             }
-            Question::Returns => load::returns_of_one_job(self).await,
-            Question::Gap { millis } => gap::longest(self, Duration::from_millis(millis)).await,
-            Question::Fill { mib } => load::fill(self, mib).await,
-            Question::Revoke { millis, large } => {
+            BenchRequest::Returns => load::returns_of_one_job(self).await,
+            BenchRequest::Gap { millis } => gap::longest(self, Duration::from_millis(millis)).await,
+            BenchRequest::Fill { mib } => load::fill(self, mib).await,
+            BenchRequest::Revoke { millis, large } => {
                 load::revoke(self, Duration::from_millis(millis), large).await
             }
-            Question::Transfer { to } => {
+            BenchRequest::Transfer { to } => {
                 self.consensus.group().transfer(MasterId(to)).await?;
                 Ok(Map::new())
             }
-            Question::Snapshot => self.snapshot().await,
+            BenchRequest::Snapshot => self.snapshot().await,
         }
     }
 
     fn raft_status(&self) -> Map<String, Value> {
         let state = self.consensus.group().leader_state();
-        map(json!({
+        into_object(json!({
             "id": self.consensus.id().0,
             "leads": u8::from(state.is_self),
             "leader": state.leader.map_or(0, |leader| leader.0),
@@ -133,20 +133,17 @@ impl Bench {
             }
         };
 
-        tokio::time::timeout(SNAPSHOT_PATIENCE, created)
+        tokio::time::timeout(SNAPSHOT_TIMEOUT, created)
             .await
             .context("the snapshot was not made in time")??;
         let took = self.io.clock.monotonic().saturating_sub(started);
-        Ok(map(json!({ "seconds": took.as_secs_f64() })))
+        Ok(into_object(json!({ "seconds": took.as_secs_f64() })))
     }
 }
 
 /// Returns the fields of the JSON object `value`, or an empty map if it is not an object.
 pub fn into_object(value: Value) -> Map<String, Value> {
-    match value {
-        Value::Object(map) => map,
-        _ => Map::new(),
-    }
+    if let Value::Object(map) = value { map } else { Map::new() }
 }
 
 /// Listens on the Unix socket `path` and serves benchmark requests until `stop` is cancelled.
@@ -171,7 +168,7 @@ pub async fn serve_requests(path: PathBuf, bench: Bench, stop: CancellationToken
                 Ok((stream, _)) => {
                     let bench = bench.clone();
                     connections.spawn(async move {
-                        if let Err(error) = converse(stream, &bench).await {
+                        if let Err(error) = serve_connection(stream, &bench).await {
                             tracing::warn!(%error, "a conversation ended early");
                         }
                     });
@@ -181,6 +178,7 @@ pub async fn serve_requests(path: PathBuf, bench: Bench, stop: CancellationToken
                     return;
                 }
             },
+            // Reap the tasks of finished connections.
             Some(_) = connections.join_next() => {}
         }
     }
@@ -193,10 +191,11 @@ async fn serve_connection(stream: UnixStream, bench: &Bench) -> anyhow::Result<(
     let mut lines = BufReader::new(read).lines();
     while let Some(line) = lines.next_line().await? {
         let result = match serde_json::from_str(&line) {
-            Ok(request) => bench.answer(request).await,
+            Ok(request) => bench.handle(request).await,
             Err(error) => Err(error.into()),
         };
-        let response = result.unwrap_or_else(|error| map(json!({ "error": format!("{error:#}") })));
+        let response =
+            result.unwrap_or_else(|error| into_object(json!({ "error": format!("{error:#}") })));
         write.write_all(format!("{}\n", Value::Object(response)).as_bytes()).await?;
     }
     Ok(())

@@ -86,6 +86,8 @@ fn fuzz_join_token_body() {
     });
 }
 
+/// Fuzzes the parsing of a master's configuration file. `keep!` registers a sample input. The
+/// closure of `fuzz!` returns whether the input was valid.
 #[test]
 fn fuzz_master_yaml() {
     let small = "id: m1\nadvertise: 10.0.0.1\n";
@@ -102,8 +104,8 @@ fn fuzz_master_yaml() {
                 keep_jobs_seconds: 60\n\
                 region: eu\n\
                 zone: a\n";
-    saltern_wire::keep!("master_yaml", "small", small.as_bytes().to_vec());
-    saltern_wire::keep!("master_yaml", "full", full.as_bytes().to_vec());
+    saltern_wire::keep!("master_yaml", "small", small.as_bytes());
+    saltern_wire::keep!("master_yaml", "full", full.as_bytes());
 
     // Any input must give a consistent configuration or an error message.
     saltern_wire::fuzz!("master_yaml", |bytes: &[u8]| {
@@ -157,6 +159,8 @@ fn keys() -> Vec<KeyRecord> {
 
 /// Fuzzes the JSON bodies of API requests. The first line of an input names the route, and the rest
 /// is the body.
+///
+/// `keep!` registers a sample input. The closure of `fuzz!` returns whether the input was valid.
 #[test]
 fn fuzz_api_body() {
     // Register sample inputs for the routes.
@@ -229,6 +233,8 @@ fn fuzz_api_body() {
             "join" => {
                 body::<JoinRequest>(json).and_then(|wanted| grant::check(&wanted.joiner).ok())
             }
+
+            // A route of the form `config NAME` changes the setting NAME.
             _ => route.strip_prefix("config ").and_then(|name| {
                 let value = body::<Value>(json)?;
                 let changed = Settings::default().with(name, &value).ok()?;
@@ -251,7 +257,7 @@ fn fuzz_api_query() {
         ),
         ("fresh", "/v1/keys?revision=12&consistent=true"),
     ] {
-        saltern_wire::keep!("api_query", name, query.as_bytes().to_vec());
+        saltern_wire::keep!("api_query", name, query.as_bytes());
     }
 
     saltern_wire::fuzz!("api_query", Limits::TARGET, |bytes: &[u8]| {
@@ -259,15 +265,15 @@ fn fuzz_api_query() {
         fn read<T: DeserializeOwned>(uri: &Uri) -> Option<T> {
             axum::extract::Query::<T>::try_from_uri(uri).ok().map(|query| query.0)
         }
-        let fresh = read::<FreshnessQuery>(&uri).is_some();
+        let has_valid_freshness = read::<FreshnessQuery>(&uri).is_some();
         match uri.path() {
-            "/v1/jobs" => fresh && read::<job::JobListQuery>(&uri).is_some(),
+            "/v1/jobs" => has_valid_freshness && read::<job::JobListQuery>(&uri).is_some(),
             "/v1/mine" => {
-                fresh
+                has_valid_freshness
                     && read::<mine::MineQuery>(&uri)
                         .is_some_and(|wanted| wanted.target().matcher(&mut Budget::full()).is_ok())
             }
-            _ => fresh,
+            _ => has_valid_freshness,
         }
     });
 }
@@ -282,7 +288,9 @@ fn encode_response(body: Response) -> Vec<u8> {
     encode(&Numbered { number: 7, deadline_ms: None, body })
 }
 
-/// Fuzzes the messages between masters: the hello, requests and responses.
+/// Fuzzes the messages between masters: the hello that opens a connection, requests and responses.
+///
+/// `keep!` registers a sample input. The closure of `fuzz!` returns whether the input was valid.
 #[test]
 fn fuzz_mesh_message() {
     // Register sample messages of several kinds.
@@ -412,11 +420,11 @@ fn the_sample_inputs_match_the_api_types() {
 fn fuzz_api_header() {
     let token = ApiToken::from_random([7; 40]);
     saltern_wire::keep!("api_header", "token", token.text().into_bytes());
-    saltern_wire::keep!("api_header", "cursor", b"4711.2".to_vec());
+    saltern_wire::keep!("api_header", "cursor", b"4711.2"[..]);
     saltern_wire::keep!(
         "api_header",
         "trace",
-        b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".to_vec()
+        b"00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"[..]
     );
 
     saltern_wire::fuzz!("api_header", |bytes: &[u8]| {

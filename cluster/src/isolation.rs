@@ -125,9 +125,14 @@ impl Drop for Isolation {
 mod tests {
     use super::*;
 
+    /// Checks the nice values of the master's Tokio runtimes. A new thread inherits the value of
+    /// its creator, so each runtime must set its own.
+    ///
+    /// `group` runs Raft, at a higher priority if that is permitted. `sessions` serves minions at a
+    /// lower priority. `apply` (which applies log entries) and `common` have normal priority.
     #[test]
     fn thread_priorities_do_not_depend_on_the_spawning_thread() {
-        let nice = || rustix::process::getpriority_process(None).expect("one's own");
+        let nice = || rustix::process::getpriority_process(None).expect("this thread's priority");
         let own_nice = nice();
         let common = common().expect("threads");
         let isolation = Isolation::start().expect("threads");

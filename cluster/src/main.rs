@@ -6,19 +6,22 @@ use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, run_command};
 use std::process::ExitCode;
 
-/// The master's allocator. Thousands of entries and batches of 100 KiB and more are allocated and
-/// freed each second, across threads. With the C library's allocator, that was a third of the cost
-/// of a return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
+/// The master's allocator. Thousands of log entries and write batches of 100 KiB and more are
+/// allocated and freed each second, across threads. With the C library's allocator, that was a
+/// third of the cost of storing a job return (`ops/docs/adr/0010-an-allocator-for-the-master.md`).
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs `saltern-master`: prepares the process, parses the command line, and runs the command.
 fn main() -> ExitCode {
     saltern_pubsub::signals::survive_user_signals();
+
+    // The master also starts this executable as a worker that renders pillar templates.
     if let Some(code) = saltern_pillar::run_worker_if_asked() {
         return code;
     }
 
-    // Set up fault injection and planted bugs, which only tests use.
+    // Set up fault injection and the deliberate bugs that tests can switch on.
     saltern_wire::testing::fault::start();
     saltern_wire::testing::planted::start();
 
@@ -30,7 +33,8 @@ fn main() -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => {
             // Printing fails only if the terminal is gone. clap would exit with 2 on a usage error,
-            // but sysexits.h specifies 64.
+            // but sysexits.h specifies 64. `--help` and `--version` also end up here, and exit with
+            // 0.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 64 } else { 0 });
         }
@@ -44,6 +48,8 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("saltern-master: cannot start: {error}");
+
+            // `EX_OSERR` of sysexits.h.
             return ExitCode::from(71);
         }
     };

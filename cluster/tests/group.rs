@@ -2,7 +2,7 @@
 //!
 //! Some tests cover messages that the Raft library would not send by default: leadership transfer,
 //! and the pre-vote that keeps an isolated member from deposing the leader. Another checks the
-//! leader's lanes: control proposals go before bulk proposals.
+//! leader's two queues: small, urgent control proposals go before bulk proposals.
 
 use parking_lot::Mutex;
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
@@ -36,11 +36,14 @@ use tokio_util::task::TaskTracker;
 /// it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A channel that takes a master's incoming links, each with the id of the master that dialed.
+type LinkSender = mpsc::Sender<(MasterId, Link)>;
+
 /// The in-memory network and disks of a test cluster.
 #[derive(Default)]
 struct TestNetwork {
     /// The master that listens at each address, and the channel that takes its incoming links.
-    listeners: Mutex<BTreeMap<Address, (MasterId, mpsc::Sender<(MasterId, Link)>)>>,
+    listeners: Mutex<BTreeMap<Address, (MasterId, LinkSender)>>,
     /// The masters that are cut off from all others.
     isolated: Mutex<BTreeSet<MasterId>>,
     disks: Mutex<BTreeMap<MasterId, MemoryEngine>>,
@@ -80,7 +83,7 @@ impl MeshTransport for LocalMesh {
         }
 
         // Connect the two masters with a pipe, whose sends fail while either master is cut off.
-        let (near, far) = tokio::io::duplex(1 << 20);
+        let (dialer_end, listener_end) = tokio::io::duplex(1 << 20);
         let make_cuttable = |link: Link| Link {
             sender: Box::new(CuttableSender {
                 inner: link.sender,
@@ -91,10 +94,10 @@ impl MeshTransport for LocalMesh {
         };
 
         listener
-            .send((self.id, make_cuttable(framed(far, "near".into()))))
+            .send((self.id, make_cuttable(framed(listener_end, "near".into()))))
             .await
             .map_err(|_| closed("the listener is gone"))?;
-        Ok(make_cuttable(framed(near, "far".into())))
+        Ok(make_cuttable(framed(dialer_end, "far".into())))
     }
 
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
@@ -147,10 +150,10 @@ impl MeshService for RaftOnlyService {
         None
     }
     async fn handle_request(&self, from: MasterId, request: Request) -> Response {
-        match request {
-            Request::Raft(call) => self.0.handle(from, call).await,
-            _ => Response::Failed("only Raft is served".into()),
-        }
+        let Request::Raft(call) = request else {
+            return Response::Failed("only Raft is served".into());
+        };
+        self.0.handle(from, call).await
     }
     async fn replicate(&self, from: MasterId, link: Link) {
         self.0.replicate(from, link).await;
@@ -278,8 +281,9 @@ async fn commit_entry(group: &Group) {
         actor: None,
     };
 
+    let is_bulk = false;
     let written = async {
-        while let Err(error) = group.write(proposal.clone(), false).await {
+        while let Err(error) = group.write(proposal.clone(), is_bulk).await {
             assert!(matches!(error, GroupError::NotLeader(_)), "{error}");
             group.changed(Duration::from_millis(20)).await;
         }
@@ -295,7 +299,7 @@ async fn leadership_is_handed_over_on_request() {
     commit_entry(&groups[0]).await;
     let before = groups[0].leader_state();
 
-    groups[0].transfer(MasterId(2)).await.expect("it can be asked");
+    groups[0].transfer(MasterId(2)).await.expect("the transfer is requested");
     let after = wait_until(&groups[1], "leadership", |state| state.is_self).await;
 
     assert!(after.term > before.term, "a new term began");
@@ -324,12 +328,12 @@ async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
 
     let written = groups[0].leader_state().last_log;
     net.isolated.lock().clear();
-    let back =
+    let rejoined =
         wait_until(&groups[2], "the member to catch up", |state| state.applied >= written).await;
 
     // Pre-vote has kept master 3 from raising its term.
-    assert_eq!(back.term, before.term, "it asked before it voted for itself, and was told no");
-    assert_eq!(groups[0].leader_state().leader, Some(MasterId(1)), "the leader leads on");
+    assert_eq!(rejoined.term, before.term, "its pre-vote was refused, so its term is unchanged");
+    assert_eq!(groups[0].leader_state().leader, Some(MasterId(1)), "the leader is unchanged");
     commit_entry(&groups[0]).await;
 }
 
@@ -338,7 +342,7 @@ async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
 async fn wait_for_heartbeats(group: &Group, beats: usize) -> Option<Duration> {
     let mut last = None;
     for _ in 0..beats {
-        wait_until(group, "a heartbeat to say how far the truth is", |_| {
+        wait_until(group, "a heartbeat that confirms the follower is up to date", |_| {
             group.up_to_date_at() > last
         })
         .await;
@@ -347,6 +351,8 @@ async fn wait_for_heartbeats(group: &Group, beats: usize) -> Option<Duration> {
     last
 }
 
+/// Checks that followers keep answering heartbeats while their disks hang, so that the leader stays
+/// in office. `groups[0]` is the leader, and a disk hangs until its guard is dropped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hanging_follower_disks_do_not_cause_an_election() {
     let net = Arc::new(TestNetwork::default());
@@ -358,7 +364,7 @@ async fn hanging_follower_disks_do_not_cause_an_election() {
     let hanging = [2, 3].map(|id| net.disk(MasterId(id)).hang());
     let leader = groups[0].clone();
     let written = tokio::spawn(async move { commit_entry(&leader).await });
-    wait_until(&groups[1], "an entry that its disk does not take", |state| {
+    wait_until(&groups[1], "an entry that the follower cannot persist", |state| {
         state.last_log > before.last_log
     })
     .await;
@@ -369,7 +375,7 @@ async fn hanging_follower_disks_do_not_cause_an_election() {
     let has_recent_quorum =
         |state: &LeaderState| state.quorum_age.is_some_and(|age| age < Duration::from_millis(500));
     wait_until(&groups[0], "a majority that answers", has_recent_quorum).await;
-    assert!(!written.is_finished(), "no majority has it on its disks");
+    assert!(!written.is_finished(), "the write must wait until a majority has persisted it");
 
     // Once the disks work again, the write commits in the same term.
     drop(hanging);
@@ -388,7 +394,7 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     let groups = start_three_voters(&net, &tasks).await;
     assert!(
         groups[0].leading().is_settled && !groups[1].leading().is_settled,
-        "only a leader settles anything"
+        "only the leader reports a settled leadership"
     );
 
     // Without any writes, heartbeats keep confirming that both followers are up to date.
@@ -405,21 +411,21 @@ async fn a_follower_of_an_idle_group_stays_current_and_one_that_is_cut_off_does_
     let stopped = groups[2].up_to_date_at();
     commit_entry(&groups[0]).await;
     wait_for_heartbeats(&groups[1], 5).await;
-    assert!(groups[2].up_to_date_at() <= stopped, "no leader tells it anything");
+    assert!(groups[2].up_to_date_at() <= stopped, "an isolated follower gets no heartbeat");
 }
 
-/// The number of bulk proposals in the flood test. It is many times the number that may be in
-/// flight at once.
+/// The number of low-priority (bulk) proposals with which a test floods the leader. It is many
+/// times the number that may be in flight at once.
 const FLOOD_PROPOSALS: usize = 120;
 
-/// The size in bytes of each proposal in the flood test, which is the most that an entry of the
-/// bulk lane may have.
+/// The size in bytes of each low-priority (bulk) proposal with which a test floods the leader. It
+/// is the most that such a log entry may have.
 const FLOOD_BYTES: usize = 200 * 1024;
 
-/// Checks that a control proposal overtakes queued bulk proposals.
+/// Checks that a small, urgent (control) proposal overtakes queued low-priority (bulk) proposals.
 ///
-/// The test runs on one thread, so that the flood cannot commit while the test's own task waits for
-/// a core.
+/// The test runs on one thread, so that the bulk proposals cannot commit while the test's own task
+/// waits for a core.
 #[tokio::test]
 async fn a_control_proposal_does_not_wait_for_a_flood_of_bulk_proposals() {
     let net = Arc::new(TestNetwork::default());
@@ -442,7 +448,7 @@ async fn a_control_proposal_does_not_wait_for_a_flood_of_bulk_proposals() {
 
     consensus.propose(ProposeRequest::control(Command::Tick)).await.expect("it leads");
 
-    // Flood the bulk lane with large mine reports, and count those that have finished.
+    // Flood the leader's bulk queue with large mine reports, and count those that have finished.
     let value = Some(Value::String("x".repeat(FLOOD_BYTES)));
     let reports = vec![MineReport { function: "flood".into(), value, stamp: MineStamp::default() }];
 

@@ -1,5 +1,6 @@
-//! Checks that fault points and planted bugs are in the expected source files, and that neither is
-//! part of a release.
+//! Checks that fault points (places where a test can inject a crash or an error) and planted bugs
+//! (deliberate bugs that a test can switch on) are in the expected source files, and that neither
+//! is part of a release.
 //!
 //! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`. Three
 //! safeguards keep both out of it:
@@ -61,7 +62,10 @@ fn no_release_package_enables_fault_points_or_planted_bugs() {
             assert!(tree.contains("saltern-wire"), "{tree}");
             assert!(!tree.contains(feature), "{tree}");
         }
-        assert!(test_tree.contains(feature), "the control: tests do ask for them: {test_tree}");
+        assert!(
+            test_tree.contains(feature),
+            "control case: the test package must enable it: {test_tree}"
+        );
     }
 }
 
@@ -101,7 +105,7 @@ fn test_features_do_not_compile_without_debug_assertions() {
         assert!(compiler_errors(feature, "no", dir.path()).contains(expected_error));
         assert!(
             !compiler_errors(feature, "yes", dir.path()).contains(expected_error),
-            "the control: with them it is no problem"
+            "control case: the feature is allowed with debug assertions"
         );
     }
 
@@ -109,11 +113,15 @@ fn test_features_do_not_compile_without_debug_assertions() {
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
     let release = manifest.split("[profile.release]").nth(1).unwrap_or_default();
     let release = release.split("\n[").next().unwrap_or_default();
-    assert!(!release.contains("debug-assertions = true"), "releases have none: {release}");
+    assert!(
+        !release.contains("debug-assertions = true"),
+        "the release profile enables debug assertions: {release}"
+    );
 }
 
-/// Compiles a program that contains every fault point and queries every planted bug, without the
-/// features that enable them, and returns the binary. `extra_code` is appended to its `main`.
+/// Compiles a program that contains every fault-injection point and queries every deliberate test
+/// bug, without the Cargo features that enable them. Returns the binary. `extra_code` is appended
+/// to its `main`.
 fn compile_without_features(dir: &Path, extra_code: &str) -> Vec<u8> {
     // The macro `fault_point!` expects its module at `crate::testing::fault`.
     let testing = root().join("pubsub/wire/src/testing");
@@ -160,6 +168,9 @@ fn binary_contains(program: &[u8], name: &str) -> bool {
     regex::bytes::Regex::new(&regex::escape(name)).expect("a literal").is_match(program)
 }
 
+/// Checks that release builds contain no test hooks, by searching binaries for their names. A fault
+/// point is a place where a test can inject a failure. A planted bug is a deliberate one that tests
+/// the checkers.
 #[test]
 fn only_test_builds_contain_the_names_of_fault_points_and_planted_bugs() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -183,7 +194,8 @@ fn only_test_builds_contain_the_names_of_fault_points_and_planted_bugs() {
         "the variable is in a program without planted bugs"
     );
 
-    // Control case: the search finds a name that the program really uses.
+    // Control case: the search finds a name that the program really uses. The index depends on the
+    // process id, so that the compiler cannot remove the names.
     let control = compile_without_features(
         dir.path(),
         "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n",
@@ -214,19 +226,21 @@ fn only_test_builds_contain_the_names_of_fault_points_and_planted_bugs() {
     }
 }
 
-/// Adds the text of every Rust file below `dir` to `found`, keyed by its path in the repository.
-fn collect_sources(dir: &Path, found: &mut BTreeMap<String, String>) {
+/// Adds the text of every Rust file below `dir` to `sources`, keyed by its path in the repository.
+fn collect_sources(dir: &Path, sources: &mut BTreeMap<String, String>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            collect_sources(&path, found);
+            collect_sources(&path, sources);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let name = path.strip_prefix(root()).unwrap_or(&path).display().to_string();
-            found.insert(name, std::fs::read_to_string(&path).expect("text"));
+            sources.insert(name, std::fs::read_to_string(&path).expect("text"));
         }
     }
 }
 
+/// Checks that the list `POINTS` matches the uses of `fault_point!`, the macro that marks where a
+/// test can inject a failure. The supervisor is the minion's helper process that runs one job.
 #[test]
 fn every_fault_point_is_registered_and_used_in_its_own_program() {
     let mut files = BTreeMap::new();
@@ -261,10 +275,10 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
 
     // Every registered point must be used, and only in the source of its own program.
     for point in POINTS {
-        let found = files_by_point.remove(point.name).unwrap_or_default();
-        assert!(!found.is_empty(), "{} is nowhere", point.name);
+        let using_files = files_by_point.remove(point.name).unwrap_or_default();
+        assert!(!using_files.is_empty(), "fault point {} is never used", point.name);
 
-        for file in found {
+        for file in using_files {
             let belongs_to_program = match point.program {
                 Program::Master => {
                     file.starts_with("cluster/")
@@ -285,6 +299,8 @@ fn every_fault_point_is_registered_and_used_in_its_own_program() {
     assert!(files_by_point.is_empty(), "not in POINTS: {files_by_point:?}");
 }
 
+/// Checks that the list `planted::ALL` matches the planted bugs in the source code. These are
+/// deliberate bugs that can be switched on to test the checkers.
 #[test]
 fn every_planted_bug_is_registered_and_used() {
     let mut files = BTreeMap::new();
@@ -310,7 +326,10 @@ fn every_planted_bug_is_registered_and_used() {
     // Every registered bug is queried somewhere in the code.
     for (bug, name) in planted::ALL {
         let call = format!("planted::is(Planted::{bug:?})");
-        assert!(files.values().any(|text| text.contains(&call)), "{name} is planted nowhere");
+        assert!(
+            files.values().any(|text| text.contains(&call)),
+            "planted bug {name} is never queried"
+        );
     }
 
     // Every bug that the code queries is registered.

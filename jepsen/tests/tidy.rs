@@ -84,7 +84,7 @@ const FORBIDDEN_LINKS: [(&str, &[&str]); 4] = [
     ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 
-/// Asserts that a check found no violations.
+/// Asserts that a repository check made no complaints.
 fn assert_clean(complaints: Vec<String>) {
     assert!(complaints.is_empty(), "the repository is untidy:\n  {}", complaints.join("\n  "));
 }
@@ -195,8 +195,9 @@ fn no_crate_imports_upward() {
     assert_clean(upward_imports(&[down]));
 }
 
-/// Returns a complaint for each confined identifier in code outside its allowed paths, and for each
-/// confined dependency in the manifest of another crate.
+/// Returns a complaint for each use of a name in [`CONFINED_IDENTIFIERS`] outside its allowed
+/// paths, and for each crate that depends on one of [`CONFINED_DEPENDENCIES`] without being listed
+/// for it.
 fn confinement_violations(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
@@ -233,6 +234,9 @@ fn confinement_violations(files: &[File]) -> Vec<String> {
     complaints
 }
 
+/// Checks that the repository names libraries and clocks such as `openraft` only where they are
+/// allowed. Then tries the check on made-up files, each with a planted violation or a harmless
+/// mention.
 #[test]
 fn confined_identifiers_are_used_only_in_their_directories() {
     assert_clean(confinement_violations(&repository()));
@@ -400,6 +404,7 @@ fn the_top_level_directories_are_fixed() {
 /// Returns a complaint for each absolute path that exists only on one developer's machine, such as
 /// a home directory.
 fn private_paths(files: &[File]) -> Vec<String> {
+    // The literals are split so that this file passes its own check.
     let private = [
         concat!("/ro", "ot/"),
         concat!("/wo", "rk/"),
@@ -593,6 +598,7 @@ fn dead_links(files: &[File]) -> Vec<String> {
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
         for (line_number, line) in file.lines() {
+            // A link looks like `[text](target#anchor)`.
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
                 let target = target.split('#').next().unwrap_or_default().trim_end_matches('/');
                 if target.is_empty() || target.contains("://") {

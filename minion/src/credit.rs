@@ -20,7 +20,8 @@
 use saltern_wire::cast;
 use saltern_wire::limits::RETURN_WINDOW_BYTES;
 
-/// The allowance that a call carrying job returns was charged to.
+/// The flow-control allowance that a call carrying job returns was charged to: either the fixed
+/// window of unacknowledged bytes, or credit (extra bytes that the master has allowed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreditCharge {
     /// The call occupies this many bytes of the window until it ends.
@@ -29,10 +30,12 @@ pub enum CreditCharge {
     Spent,
 }
 
-/// Whether a master supports credit-based flow control.
+/// Whether a master supports credit, the flow control in which a minion asks for permission before
+/// it sends large returns.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum CreditSupport {
-    /// The master has neither sent credit nor granted its fan-out yet.
+    /// The master has sent neither a credit message nor the keys for its broadcasts (the fan-out
+    /// grant) yet.
     #[default]
     Unknown,
     /// The master has sent a credit message.
@@ -41,15 +44,18 @@ enum CreditSupport {
     No,
 }
 
-/// The number of bytes of job returns that the minion may send in one session with a master.
+/// The flow control for job returns in one session with a master. The minion may always have a
+/// small window of bytes in flight. For more, it needs credit, which is a number of bytes that the
+/// master allows it to send.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credit {
     support: CreditSupport,
-    /// The bytes of the window that are occupied by calls in flight.
+    /// The bytes of calls in flight that count against `RETURN_WINDOW_BYTES`, the amount that may
+    /// be sent without the master's permission.
     window_used: usize,
-    /// The unspent credit from the master, in bytes. Credit is separate from the window.
+    /// The number of extra bytes that the master has allowed and that have not been sent yet.
     credit_left: usize,
-    /// Whether a request for credit is outstanding.
+    /// Whether the minion is waiting for the master's permission to send more bytes.
     is_requested: bool,
 }
 
@@ -67,8 +73,9 @@ impl Credit {
         RETURN_WINDOW_BYTES.saturating_sub(self.window_used)
     }
 
-    /// Accounts for a call of `bytes` bytes that is about to be sent. The call is charged to the
-    /// window if it fits there, and to the credit otherwise.
+    /// Accounts for a call of `bytes` bytes that is about to be sent. It is charged to the fixed
+    /// window of unacknowledged bytes if it fits there, and otherwise to the extra bytes that the
+    /// master has allowed.
     pub fn charge(&mut self, bytes: usize) -> CreditCharge {
         if self.support == CreditSupport::No {
             return CreditCharge::Spent;
@@ -82,31 +89,33 @@ impl Credit {
         CreditCharge::Spent
     }
 
-    /// Releases the window bytes of a call that has ended, whether it was answered, refused or
-    /// abandoned.
+    /// Frees the bytes that a call occupied in the flow-control window, whether the call was
+    /// answered, refused or abandoned.
     pub fn release(&mut self, charge: CreditCharge) {
         if let CreditCharge::Window(bytes) = charge {
             self.window_used = self.window_used.saturating_sub(bytes);
         }
     }
 
-    /// Records a credit of `bytes` bytes from the master, which replaces any unspent credit.
+    /// Records that the master allows `bytes` more bytes of returns to be sent. This replaces any
+    /// unspent credit.
     pub fn handle_credit(&mut self, bytes: u64) {
         self.is_requested &= self.support != CreditSupport::Yes;
         self.support = CreditSupport::Yes;
         self.credit_left = cast::saturating::<usize>(bytes);
     }
 
-    /// Records that the master has granted access to its fan-out. A master that supports credit
-    /// sends a credit message before that, so a master that has sent none does not support it.
+    /// Records that the master has granted access to its broadcasts. A master that supports
+    /// credit-based flow control sends a credit message before that, so a master that has sent none
+    /// does not support it.
     pub fn handle_grant(&mut self) {
         if self.support == CreditSupport::Unknown {
             self.support = CreditSupport::No;
         }
     }
 
-    /// Returns the number of bytes of credit to request, given that `waiting` bytes of returns
-    /// cannot be sent now. Marks the request as outstanding.
+    /// Returns the number of bytes for which to request the master's permission (credit), given
+    /// that `waiting` bytes of returns cannot be sent now. Marks the request as outstanding.
     ///
     /// Returns `None` if nothing is waiting, a request is already outstanding, or the master is not
     /// known to support credit.
@@ -167,12 +176,12 @@ mod tests {
         let mut credit = Credit::default();
         credit.handle_credit(0);
         assert_eq!(credit.request_credit(5_000_000), Some(5_000_000));
-        assert_eq!(credit.request_credit(6_000_000), None, "one wish at a time");
+        assert_eq!(credit.request_credit(6_000_000), None, "only one request may be outstanding");
 
         credit.handle_credit(1_000_000);
         assert_eq!(credit.available_bytes(), 1_000_000);
         let large = credit.charge(900_000);
-        assert_eq!(credit.available_bytes(), 100_000, "what was given is spent once");
+        assert_eq!(credit.available_bytes(), 100_000, "credit is spent only once");
 
         credit.release(large);
         assert_eq!(credit.available_bytes(), 100_000);

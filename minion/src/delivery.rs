@@ -47,7 +47,7 @@ pub enum LoadedOutcome {
 #[derive(Debug, Clone)]
 struct QueuedOutcome {
     source: OutcomeLocation,
-    /// The index of the first part that has no verdict yet.
+    /// The index of the first part of the outcome that the master has not acknowledged yet.
     next_part: u16,
     in_flight: bool,
     /// Whether the outcome must be sent in a call of its own. This is set when the master rejects a
@@ -151,6 +151,8 @@ impl Delivery {
                 self.has_backlog = true;
                 break;
             }
+
+            // An outcome with `send_alone` must not share a call with others.
             if item.send_alone && !parts.is_empty() {
                 continue;
             }
@@ -175,7 +177,7 @@ impl Delivery {
 
             // Add as many of the unacknowledged parts as fit.
             let total_parts = outcome_parts[0].parts;
-            let mut taken = 0;
+            let mut parts_taken = 0;
             for part in outcome_parts.into_iter().skip(usize::from(item.next_part)) {
                 let bytes = part.body.len() + RETURN_PART_OVERHEAD_BYTES;
                 if flight.bytes + bytes > bytes_max || parts.len() >= CALL_PARTS_MAX {
@@ -184,13 +186,13 @@ impl Delivery {
                 }
 
                 flight.bytes += bytes;
-                taken += 1;
+                parts_taken += 1;
                 parts.push(part);
             }
 
-            if taken > 0 {
+            if parts_taken > 0 {
                 item.in_flight = true;
-                flight.jobs.push((*jid, taken, total_parts));
+                flight.jobs.push((*jid, parts_taken, total_parts));
                 if item.send_alone {
                     break;
                 }
@@ -209,9 +211,9 @@ impl Delivery {
     ) -> Vec<DeliveryResult> {
         let mut verdicts = verdicts.iter().copied();
         let mut settled = Vec::new();
-        for (jid, taken, total_parts) in &flight.jobs {
+        for (jid, parts_taken, total_parts) in &flight.jobs {
             let job_verdicts: Vec<ReturnVerdict> =
-                verdicts.by_ref().take(usize::from(*taken)).collect();
+                verdicts.by_ref().take(usize::from(*parts_taken)).collect();
             let Some(item) = self.items.get_mut(jid) else { continue };
             item.in_flight = false;
             item.send_alone = false;
@@ -333,6 +335,8 @@ mod tests {
         assert!(delivery.is_empty());
     }
 
+    /// The byte limit of a call holds back only the job outcomes that exceed it. The queue starts
+    /// with jobs 0 to 2 in memory, of which job 1 is large, and job 7 on disk.
     #[test]
     fn an_outcome_over_the_size_limit_waits_and_blocks_no_others() {
         let mut delivery = queue_with_lengths(&[10, 100_000, 10]);
@@ -350,11 +354,11 @@ mod tests {
         assert_eq!(
             loads,
             [(jid(7), 10_000 - flight.bytes - RETURN_PART_OVERHEAD_BYTES)],
-            "the outbox knows what is left"
+            "the loader is passed the remaining size limit"
         );
         assert!(delivery.has_backlog());
         assert_eq!(delivery.next_call(10_000, load_nothing), None);
-        assert!(delivery.has_backlog(), "the large one has not gone");
+        assert!(delivery.has_backlog(), "the large outcome is still queued");
 
         // With a higher limit, the large outcome is sent too.
         let (parts, flight) = delivery.next_call(200_000, load_nothing).expect("now it fits");
@@ -362,14 +366,15 @@ mod tests {
             flight.bytes,
             parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum::<usize>()
         );
-        assert!(!delivery.has_backlog(), "what cannot be read asks for no room");
+        assert!(!delivery.has_backlog(), "an unreadable outcome is not a backlog");
     }
 
     #[test]
     fn an_outcome_without_parts_blocks_no_others() {
         let mut delivery = queue_with_lengths(&[10]);
         delivery.add(jid(7), OutcomeLocation::Memory(Arc::default()));
-        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("one waits");
+        let (_, flight) =
+            delivery.next_call(usize::MAX, load_nothing).expect("one outcome is queued");
         assert_eq!(flight.jobs, [(jid(0), 1, 1)]);
         assert_eq!(delivery.next_call(usize::MAX, load_nothing), None);
     }
@@ -377,7 +382,8 @@ mod tests {
     #[test]
     fn a_failed_call_is_sent_again_and_no_outcome_is_in_two_calls() {
         let mut delivery = queue_with_lengths(&[10, 10]);
-        let (first, flight) = delivery.next_call(usize::MAX, load_nothing).expect("two wait");
+        let (first, flight) =
+            delivery.next_call(usize::MAX, load_nothing).expect("two outcomes are queued");
         assert_eq!(delivery.next_call(usize::MAX, load_nothing), None);
         delivery.handle_failed(&flight);
         assert_eq!(
@@ -389,10 +395,11 @@ mod tests {
     #[test]
     fn outcomes_without_a_verdict_stay_queued() {
         let mut delivery = queue_with_lengths(&[10, 10]);
-        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("two wait");
+        let (_, flight) =
+            delivery.next_call(usize::MAX, load_nothing).expect("two outcomes are queued");
         assert_eq!(delivery.handle_recorded(&flight, &[ReturnVerdict::Duplicate]).len(), 1);
         assert_eq!(
-            delivery.next_call(usize::MAX, load_nothing).expect("one waits").1.jobs,
+            delivery.next_call(usize::MAX, load_nothing).expect("one outcome is queued").1.jobs,
             [(jid(1), 1, 1)]
         );
     }
@@ -400,13 +407,14 @@ mod tests {
     #[test]
     fn one_invalid_return_does_not_hold_up_the_others() {
         let mut delivery = queue_with_lengths(&[10, 10, 10]);
-        let (_, flight) = delivery.next_call(usize::MAX, load_nothing).expect("three wait");
+        let (_, flight) =
+            delivery.next_call(usize::MAX, load_nothing).expect("three outcomes are queued");
         assert!(delivery.handle_invalid(&flight, "too large").is_empty());
 
         let mut set_aside = 0;
         let mut done = 0;
         while let Some((parts, flight)) = delivery.next_call(usize::MAX, load_nothing) {
-            assert_eq!(parts.len(), 1, "alone");
+            assert_eq!(parts.len(), 1, "each outcome is sent alone");
             if parts[0].jid == jid(1) {
                 set_aside += delivery.handle_invalid(&flight, "too large").len();
             } else {

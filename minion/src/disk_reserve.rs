@@ -16,19 +16,20 @@ use saltern_wire::io::Disk;
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-/// The number of files in the disk reserve. A job uses three inodes until its result is committed,
-/// and then frees them.
+/// The number of placeholder files that reserve disk space for jobs on a full disk. A job uses
+/// three inodes until its result is committed, and then frees them.
 const FILES: usize = 32;
 
-/// The size of each file in the disk reserve, in bytes. All files together take 1 MiB.
+/// The size in bytes of each placeholder file that reserves disk space. All files together take 1
+/// MiB.
 const FILE_BYTES: usize = 32 * 1024;
 
 /// The number of files that a new job may need: one each for its journal entry, its lock, its start
 /// marker and its result.
 const FILES_PER_JOB: usize = 4;
 
-/// The size in bytes of the largest write that may use the disk reserve, which is a quarter of the
-/// reserve.
+/// The size in bytes of the largest write for which reserved disk space is freed. It is a quarter
+/// of that space.
 const WRITE_BYTES_MAX: usize = FILES * FILE_BYTES / 4;
 
 /// A problem that prevents the minion from writing to its data directory.
@@ -49,13 +50,14 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// Returns the reserve of the data directory `root`, without accessing the disk.
+    /// Returns a handle to the reserved disk space in the data directory `root`, without accessing
+    /// the disk.
     pub fn of(root: &Path) -> Self {
         Self { dir: root.join("reserve") }
     }
 
-    /// Calls `write`, which writes `len` bytes. Each time the disk is full, deletes one reserve
-    /// file and retries.
+    /// Calls `write`, which writes `len` bytes. Each time the disk is full, deletes one of the
+    /// placeholder files that reserve space, and retries.
     ///
     /// Fails with the last error of `write` if that error is not about a full disk, `len` is too
     /// large for the reserve, or the reserve is used up.
@@ -99,8 +101,10 @@ impl Reserve {
         Some(DataDirProblem { text, refuses_jobs })
     }
 
-    /// Recreates missing directories and reserve files. Fails if any of them is not writable, or if
-    /// the disk has no free space left for a job.
+    /// Recreates missing directories and reserve files. The reserve files hold disk space that the
+    /// minion can release when the disk is full.
+    ///
+    /// Fails if any of them is not writable, or if the disk has no free space left for a job.
     fn refill(&self, dir: &MinionDataDir) -> Result<()> {
         // Do not recreate the data directory itself. If it is gone, so are the key and the journal.
         access(dir.root(), Access::WRITE_OK)?;

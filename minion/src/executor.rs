@@ -52,10 +52,11 @@ pub struct JobSpec {
     pub target: Target,
     /// The maximum number of bytes to retain from each output stream of a command.
     pub output_bytes_max: u64,
-    /// The process ID of the job's supervisor, or 0 if the supervisor has not started yet.
+    /// The ID of the process that runs the job (its supervisor), or 0 if that process has not
+    /// started yet.
     pub pid: u32,
-    /// The minion's grains and its settings for states. They are passed to the job's supervisor
-    /// process, but left out of the job's marker file on disk.
+    /// The minion's grains and its settings for states. They are passed to the process that runs
+    /// the job, but left out of the copy of this struct that is stored on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<(Arc<Map>, StateSettings)>,
 }
@@ -115,7 +116,7 @@ pub trait Executor: Send + Sync + 'static {
     /// Fails if the job could not be started.
     fn start(
         &self,
-        work: JobSpec,
+        spec: JobSpec,
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> io::Result<()>;
@@ -172,20 +173,21 @@ impl InProcess {
         Self { disk, outbox, facts, jobs: Arc::default(), tasks: TaskTracker::new() }
     }
 
-    /// Starts a job like [`Executor::start`], but gets the job's outcome from the future `run`.
+    /// Starts the job `spec` as a task that awaits `run`. When the job ends or is killed, writes
+    /// its outcome to the outbox and sends its jid to `ended`.
     pub fn start_with(
         &self,
-        work: JobSpec,
+        spec: JobSpec,
         run: impl Future<Output = Outcome> + Send + 'static,
         ended: UnboundedSender<JobId>,
     ) {
-        let jid = work.jid;
+        let jid = spec.jid;
         let token = CancellationToken::new();
         let jobs = Arc::clone(&self.jobs);
         let disk = Arc::clone(&self.disk);
         let outbox = self.outbox.clone();
-        let function = work.function.clone();
-        jobs.lock().insert(jid, (work, token.clone()));
+        let function = spec.function.clone();
+        jobs.lock().insert(jid, (spec, token.clone()));
 
         self.tasks.spawn(async move {
             let outcome = tokio::select! {
@@ -212,12 +214,12 @@ impl Executor for InProcess {
 
     fn start(
         &self,
-        work: JobSpec,
+        spec: JobSpec,
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> io::Result<()> {
-        let run = modules::run(context, work.invocation());
-        self.start_with(work, run, ended);
+        let run = modules::run(context, spec.invocation());
+        self.start_with(spec, run, ended);
         Ok(())
     }
 
@@ -226,7 +228,7 @@ impl Executor for InProcess {
     }
 
     fn started_job(&self, jid: JobId) -> Option<JobSpec> {
-        self.jobs.lock().get(&jid).map(|(work, _)| work.clone())
+        self.jobs.lock().get(&jid).map(|(spec, _)| spec.clone())
     }
 
     fn kill(&self, jid: JobId) -> io::Result<bool> {
@@ -245,6 +247,7 @@ pub fn killed_outcome(function: &str, processes: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,
+        // The shell's exit status for a process that was terminated by SIGTERM (128 + 15).
         retcode: 143,
         value: Value::String(text),
         duration_ms: 0,

@@ -10,15 +10,16 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::{FreshnessError, FreshnessProof, FreshnessStatement, Nonce};
 use std::time::Duration;
 
-/// The minimum time for which a freshness proof is valid, even if `auth_max_stale_seconds` is
-/// lower. It leaves time for several attempts to renew the proof.
+/// The minimum time for which the masters' proof that a master list is the newest stays valid, even
+/// if `auth_max_stale_seconds` is lower. It leaves time for several attempts to renew the proof.
 const PROOF_VALIDITY_MIN: Duration = Duration::from_secs(300);
 
-/// The number of times that the minion renews its freshness proof within one validity period.
-/// Renewing early lets the majority of masters be unavailable for most of the period.
+/// The number of times per validity period that the minion renews the proof that its master list is
+/// the newest. Renewing early lets the majority of masters be unavailable for most of the period.
 const RENEWALS: u32 = 4;
 
-/// The pause before an unanswered request for a freshness proof is repeated.
+/// The pause before the minion repeats an unanswered request for proof that its master list is the
+/// newest.
 const REQUEST_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// The masters' latest proof of which master list is the newest, and the pending request for the
@@ -45,7 +46,8 @@ struct VerifiedProof {
 }
 
 impl Freshness {
-    /// Returns the nonce to send to the master if it is time to request a freshness proof.
+    /// Returns the nonce to send to the master if it is time to request proof of which master list
+    /// is the newest.
     ///
     /// Returns `None` if the last proof is still recent, or if a request was sent a short time ago.
     /// A session that has just begun (`is_new_session`) repeats the request without waiting.
@@ -69,8 +71,8 @@ impl Freshness {
         Some(self.nonce.get_or_insert_with(|| (new_nonce(), now)).0)
     }
 
-    /// Verifies a freshness proof from the masters and records it. Ignores the proof if no request
-    /// is pending or if it repeats the previous proof.
+    /// Verifies and records the masters' proof of which master list is the newest. Ignores the
+    /// proof if no request is pending or if it repeats the previous proof.
     ///
     /// Fails if the proof is not signed by `ca` or does not cover the nonce of the pending request.
     pub fn handle_proof(
@@ -79,22 +81,17 @@ impl Freshness {
         proof: &FreshnessProof,
     ) -> Result<(), FreshnessError> {
         // A request may be answered twice. The second proof adds nothing, and is not an error.
-        let Some((nonce, drawn)) = self.nonce else { return Ok(()) };
+        let Some((nonce, nonce_created_at)) = self.nonce else { return Ok(()) };
         if self.newest.is_some_and(|previous| proof.verify(ca, &previous.nonce).is_ok()) {
             return Ok(());
         }
 
         let FreshnessStatement { master_list, age_seconds_max, .. } = proof.verify(ca, &nonce)?;
-        let counts_for = Duration::from_secs(age_seconds_max).max(PROOF_VALIDITY_MIN);
+        let valid_for = Duration::from_secs(age_seconds_max).max(PROOF_VALIDITY_MIN);
         *self = Self {
             nonce: None,
             requested_at: None,
-            newest: Some(VerifiedProof {
-                nonce,
-                master_list,
-                nonce_created_at: drawn,
-                valid_for: counts_for,
-            }),
+            newest: Some(VerifiedProof { nonce, master_list, nonce_created_at, valid_for }),
         };
         Ok(())
     }
@@ -139,29 +136,37 @@ mod tests {
         FreshnessProof { newest: Signed::new(&newest, ca), leaf: 0, beside: Vec::new() }
     }
 
+    /// A minion must not trust an outdated list of masters. It therefore sends a nonce, and gets
+    /// back a signed proof that names the newest list.
     #[test]
     fn a_master_list_needs_a_proof_from_a_majority_and_the_proof_expires() {
         let ca = Identity::from_seed([1; 32]);
         let mut freshness = Freshness::default();
+
+        // Master lists are given as (generation, version). The first argument of `next_request` is
+        // whether the session is new.
         assert!(!freshness.is_newest((1, 3), HOUR));
 
         // A new minion requests a proof, and uses the same nonce until it gets one.
-        let nonce = freshness.next_request(true, HOUR, || [9; 32]).expect("it has just started");
+        let nonce =
+            freshness.next_request(true, HOUR, || [9; 32]).expect("a new minion requests a proof");
         assert_eq!(
             freshness.next_request(false, HOUR, || [8; 32]),
             None,
-            "it was asked a moment ago"
+            "a request was just sent"
         );
         assert_eq!(
             freshness.next_request(true, HOUR, || [8; 32]),
             Some(nonce),
-            "another master is asked the same"
+            "a new session repeats the same nonce"
         );
 
         // Only a proof for that nonce is accepted.
         let replayed = proof([5; 32], (1, 3), &ca);
         assert_eq!(freshness.handle_proof(&ca.public_key(), &replayed), Err(FreshnessError::Nonce));
-        freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
+        freshness
+            .handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca))
+            .expect("the proof is valid");
         assert!(freshness.is_newest((1, 3), HOUR) && freshness.is_newest((2, 1), HOUR));
         assert!(!freshness.is_newest((1, 2), HOUR), "it lists a removed master");
 
@@ -170,7 +175,7 @@ mod tests {
         assert_eq!(
             freshness.next_request(false, HOUR * 8, || [7; 32]),
             Some([7; 32]),
-            "a fresh one, in good time"
+            "the proof is renewed before it expires"
         );
         assert!(freshness.is_newest((1, 3), HOUR * 24) && !freshness.is_newest((1, 3), HOUR * 26));
     }
@@ -182,18 +187,19 @@ mod tests {
         {
             let mut freshness = Freshness::default();
             let expiry = HOUR + valid_for;
-            let nonce =
-                freshness.next_request(true, HOUR, || [9; 32]).expect("it has just started");
+            let nonce = freshness
+                .next_request(true, HOUR, || [9; 32])
+                .expect("a new minion requests a proof");
             let held_back = proof_valid_for(setting, nonce, (1, 3), &ca);
             let late = expiry - Duration::from_secs(1);
             assert_eq!(freshness.next_request(true, late, || [8; 32]), Some(nonce));
 
             // The proof arrives one second before it expires.
-            freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
+            freshness.handle_proof(&ca.public_key(), &held_back).expect("the proof is valid");
             assert_eq!(
                 freshness.next_request(false, late, || [8; 32]),
                 Some([8; 32]),
-                "an old answer is renewed at once"
+                "a delayed proof is renewed at once"
             );
 
             freshness.handle_proof(&ca.public_key(), &held_back).expect("a repetition");

@@ -23,6 +23,8 @@ fn jid(number: u64) -> JobId {
     JobId::mint(testing::time(number), 1)
 }
 
+/// Fuzzes the journal, the file in which a minion records the jobs that it has accepted. The ledger
+/// is the journal's content in memory. The fuzz target returns whether its input was valid.
 #[test]
 fn fuzz_journal() {
     let path = Path::new("/journal");
@@ -44,7 +46,7 @@ fn fuzz_journal() {
     for (count, entry) in entries.iter().enumerate() {
         ledger.apply(entry);
         journal.append(std::slice::from_ref(entry), &ledger).expect("written");
-        let bytes = disk.read(path, 1 << 20).expect("read").expect("there");
+        let bytes = disk.read(path, 1 << 20).expect("read").expect("the file exists");
         saltern_wire::keep!("journal", &format!("records-{count}"), bytes);
     }
 
@@ -59,21 +61,26 @@ fn fuzz_journal() {
         assert_eq!(
             damaged_copy.is_some(),
             health == JournalHealth::Damaged,
-            "damaged bytes are kept, others are not"
+            "a copy is saved only of a damaged journal"
         );
-        assert!(health != JournalHealth::Damaged || ledger.is_lost(), "what is lost is said");
+        assert!(
+            health != JournalHealth::Damaged || ledger.is_lost(),
+            "damage marks the ledger as lost"
+        );
 
         journal.rewrite(&ledger).expect("written");
         let (_, reopened, reopened_health) = Journal::open(disk, path.into()).expect("opens");
         assert_eq!(
             (reopened, reopened_health),
             (ledger, JournalHealth::Intact),
-            "what was read is written and read again"
+            "a rewritten journal is intact and has the same contents"
         );
         health == JournalHealth::Intact
     });
 }
 
+/// Fuzzes a file of the outbox, the on-disk queue of job outcomes for the masters. The fuzz target
+/// returns whether its input was valid.
 #[test]
 fn fuzz_outbox_file() {
     let path = Path::new("/outbox").join(jid(1).to_string());
@@ -85,7 +92,7 @@ fn fuzz_outbox_file() {
         saltern_wire::keep!(
             "outbox_file",
             name,
-            disk.read(&path, 1 << 20).expect("read").expect("there")
+            disk.read(&path, 1 << 20).expect("read").expect("the file exists")
         );
     }
 
@@ -120,10 +127,13 @@ fn decodes_and_round_trips<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8
     true
 }
 
+/// Fuzzes the readers of the small files in a minion's data directory. On disk, the incarnation
+/// record is named `born` and the master list `directory`. The fuzz target returns whether its
+/// input was valid as any of these files.
 #[test]
 fn fuzz_dir_files() {
     // Save one valid example of each file in the data directory as a seed input.
-    let work = JobSpec {
+    let spec = JobSpec {
         jid: jid(1),
         minion: MinionId::new("web-1").expect("an id"),
         function: "cmd.run".into(),
@@ -148,7 +158,7 @@ fn fuzz_dir_files() {
         "mine",
         encode(&MineFile { reserved: 9, names: ["a".into()].into() })
     );
-    saltern_wire::keep!("dir_files", "started", encode(&work));
+    saltern_wire::keep!("dir_files", "started", encode(&spec));
     saltern_wire::keep!("dir_files", "directory", encode(&master_list));
 
     // Read the same arbitrary bytes as each kind of file. No reader may panic.
@@ -171,10 +181,11 @@ fn fuzz_dir_files() {
         if let Ok(Some(stored)) = stored {
             let mut trust = Trust::new(testing::ca().public_key().fingerprint());
             if trust.handle_master_list(stored.ca, &stored.master_list).is_ok() {
-                assert_eq!(trust.generation(), 3, "only what was signed is obeyed");
+                assert_eq!(trust.generation(), 3, "only the signed master list is trusted");
             }
         }
 
+        // These two readers only have to return without a panic.
         let _ = (dir.grains(), dir.reported_facts());
         decodes_as.contains(&true)
     });
@@ -282,6 +293,9 @@ impl MinionModel {
                         saltern_wire::job::ReturnPart::split(jid, &outcome).expect("it is small");
                     self.delivery.add(jid, OutcomeLocation::Memory(Arc::new(parts)));
                 }
+
+                // A pure job has no side effects and no journal entry. In this model it ends at
+                // once.
                 Action::RunPure(job) => self.rules.handle_pure_done(job.jid),
                 Action::RunInAgent(_)
                 | Action::Accept(_)
@@ -335,6 +349,8 @@ impl MinionModel {
     fn step(&mut self, offers: &Offers, event: u8, operand: u8) {
         let full_outbox = JobCapacity { refusal_reason: Some("the outbox is full".into()) };
         let (_, offer) = &offers.0[usize::from(operand) % offers.0.len()];
+
+        // The two flags of `perform` are `writable` and `failed_write_persists`.
         match event % 12 {
             // A job is offered.
             0..=2 => {
@@ -372,7 +388,8 @@ impl MinionModel {
                 result.expect("it is signed by the pinned CA");
             }
 
-            // The minion's key is accepted or withdrawn.
+            // The minion's key is accepted, which assigns its ordinal (its number in target
+            // bitmaps), or is withdrawn.
             10 => {
                 self.rules.handle_ordinal((!operand.is_multiple_of(4)).then_some(testing::ORDINAL))
             }

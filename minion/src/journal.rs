@@ -16,7 +16,6 @@
 //!
 //! After a failed write, the file's contents are unknown, so the next write replaces the whole
 //! file.
-//! anything else is.
 
 use crate::ledger::{Entry, Ledger};
 use saltern_wire::cast;
@@ -314,10 +313,12 @@ mod tests {
     fn a_crash_at_any_byte_loses_the_torn_record_only() {
         let disk = Arc::new(MemoryDisk::default());
         append_jobs(&disk, 0..3);
-        let three_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        let three_records =
+            disk.read(Path::new("/j"), 1 << 20).expect("read").expect("the file exists");
         append_jobs(&disk, 3..4);
 
-        let four_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        let four_records =
+            disk.read(Path::new("/j"), 1 << 20).expect("read").expect("the file exists");
         for cut in three_records.len()..four_records.len() {
             disk.replace(Path::new("/j"), &four_records[..cut]).expect("written");
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
@@ -332,7 +333,7 @@ mod tests {
     fn damage_in_the_middle_is_noticed_and_the_rest_is_kept() {
         let disk = Arc::new(MemoryDisk::default());
         append_jobs(&disk, 0..5);
-        let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("the file exists");
         let mut corrupted = bytes.clone();
         corrupted[bytes.len() / 2] ^= 0x40;
         disk.replace(Path::new("/j"), &corrupted).expect("written");
@@ -343,7 +344,7 @@ mod tests {
         assert_eq!(
             (health, ledger.is_lost()),
             (JournalHealth::Intact, true),
-            "mended, and the loss is not forgotten"
+            "the file is repaired and still records the loss"
         );
     }
 
@@ -352,7 +353,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         append_jobs(&disk, 0..2);
 
-        let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("the file exists");
         for bit in 0..bytes.len() * 8 {
             let mut corrupted = bytes.clone();
             corrupted[bit / 8] ^= 1 << (bit % 8);
@@ -397,7 +398,8 @@ mod tests {
             journal.append(&[accepted(1)], &ledger).expect("written");
         }
 
-        let len = disk.read(Path::new("/j"), 1 << 30).expect("read").expect("there").len();
+        let len =
+            disk.read(Path::new("/j"), 1 << 30).expect("read").expect("the file exists").len();
         assert!(len < 200_000, "{len} bytes for one job");
     }
 }

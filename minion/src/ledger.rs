@@ -23,8 +23,8 @@ pub const REMEMBER_AFTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum number of jobs that the minion remembers, which takes about 10 MiB of memory.
 ///
-/// Above this limit, the finished jobs that expire first are forgotten. The ledger's floor is
-/// raised over them, so that they are refused instead of run again.
+/// Above this limit, the finished jobs that expire first are forgotten. From then on the minion
+/// refuses every unknown job that expires no later than they do, so that none runs again.
 pub const JOBS_MAX: usize = 100_000;
 
 /// One record in the minion's journal of jobs.
@@ -41,8 +41,8 @@ pub enum Entry {
         /// The name of the job's function, for use in messages.
         function: String,
     },
-    /// The minion claims a slot for this batched job. The job does not start before a
-    /// [`Entry::Confirmed`].
+    /// The minion is asking to be one of the minions that run this batched job now. The job does
+    /// not start before an [`Entry::Confirmed`].
     Claimed {
         /// The ID of the job.
         jid: JobId,
@@ -53,7 +53,8 @@ pub enum Entry {
         /// The name of the job's function, for use in messages.
         function: String,
     },
-    /// The cluster confirmed the slot of a claimed job. The job starts after this is on disk.
+    /// The masters have confirmed that this minion may run a batched job now. The job starts after
+    /// this entry is on disk.
     Confirmed {
         /// The ID of the job.
         jid: JobId,
@@ -99,7 +100,8 @@ pub enum LedgerStatus {
         /// The name of the job's function.
         function: String,
     },
-    /// A batched job that has not started, because the cluster has not confirmed its slot yet.
+    /// A batched job that has not started, because the masters have not confirmed yet that this
+    /// minion may run it now.
     Claimed {
         /// The cluster time at which the job was created.
         opened: LogicalTime,
@@ -138,7 +140,8 @@ impl LedgerStatus {
         matches!(self, Self::Accepted { .. } | Self::Claimed { .. })
     }
 
-    /// Turns a claimed job into one that may have started.
+    /// Marks a batched job that was waiting for the masters' confirmation as one that may have
+    /// started.
     fn confirm(&mut self) {
         if let Self::Claimed { opened, expires, function } = self {
             *self = Self::Accepted {
@@ -159,33 +162,42 @@ pub struct Ledger {
     floor_expires: LogicalTime,
     /// The latest creation time at which unknown jobs are refused.
     floor_opened: LogicalTime,
-    /// Whether journal records are missing and no new floor has been set since.
+    /// Whether journal records are missing, and the time from which the journal is complete again
+    /// has not been set yet.
     lost: bool,
 }
 
 impl Ledger {
-    /// Updates the ledger with one journal entry.
+    /// Updates the ledger, the in-memory status of each known job, with one entry of the on-disk
+    /// journal.
     pub fn apply(&mut self, entry: &Entry) {
         match entry.clone() {
             Entry::Accepted { jid, opened, expires, function } => {
                 self.jobs.insert(jid, LedgerStatus::Accepted { opened, expires, function });
             }
+
+            // The job waits for the masters to confirm its slot in a batch.
             Entry::Claimed { jid, opened, expires, function } => {
                 self.jobs.insert(jid, LedgerStatus::Claimed { opened, expires, function });
             }
             Entry::Confirmed { jid } => {
-                if let Some(known) = self.jobs.get_mut(&jid) {
-                    known.confirm();
+                if let Some(status) = self.jobs.get_mut(&jid) {
+                    status.confirm();
                 }
             }
             Entry::Refused { jid, expires, reason } => {
                 self.jobs.insert(jid, LedgerStatus::Refused { expires, reason });
             }
+
+            // The masters have the job's outcome. Only the expiry time is still needed.
             Entry::Settled { jid } => {
-                if let Some(known) = self.jobs.get_mut(&jid) {
-                    *known = LedgerStatus::Settled { expires: known.expires() };
+                if let Some(status) = self.jobs.get_mut(&jid) {
+                    *status = LedgerStatus::Settled { expires: status.expires() };
                 }
             }
+
+            // Unknown jobs below these times are never started. This makes a lost journal safe
+            // again.
             Entry::Floor { expires, opened } => {
                 self.floor_expires = self.floor_expires.max(expires);
                 self.floor_opened = self.floor_opened.max(opened);
@@ -233,18 +245,19 @@ impl Ledger {
         }
     }
 
-    /// Returns the batched jobs whose slots are not confirmed yet, oldest first.
+    /// Returns the batched jobs that still wait for the masters' confirmation to start, oldest
+    /// first.
     pub fn claimed_jobs(&self) -> impl Iterator<Item = JobId> {
         self.jobs
             .iter()
-            .filter(|(_, known)| matches!(known, LedgerStatus::Claimed { .. }))
+            .filter(|(_, status)| matches!(status, LedgerStatus::Claimed { .. }))
             .map(|(jid, _)| *jid)
     }
 
     /// Returns the accepted jobs whose outcomes are not committed yet, oldest first. Each item has
     /// the job's ID, creation time and function name.
     pub fn open_jobs(&self) -> impl Iterator<Item = (JobId, LogicalTime, &str)> {
-        self.jobs.iter().filter_map(|(jid, known)| match known {
+        self.jobs.iter().filter_map(|(jid, status)| match status {
             LedgerStatus::Accepted { opened, function, .. } => {
                 Some((*jid, *opened, function.as_str()))
             }

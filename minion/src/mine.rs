@@ -83,14 +83,15 @@ struct PendingMineValue {
 pub struct MineValues {
     dir: MinionDataDir,
     incarnation: u64,
-    /// The counter value for the next report's stamp.
+    /// The sequence number of the next mine report, by which the masters order the reports.
     next_counter: u64,
     file: MineFile,
     pending: BTreeMap<String, PendingMineValue>,
     /// The digest of each function's last committed value, used to skip reports of unchanged
     /// values.
     committed: BTreeMap<String, [u8; 32]>,
-    /// The waiting callers, each with the stamps of its reports that are not committed yet.
+    /// The waiting callers, each with the stamps (sequence numbers) of its uncommitted reports, by
+    /// function name.
     waiters: Vec<(BTreeMap<String, MineStamp>, Waiter)>,
 }
 
@@ -100,6 +101,8 @@ fn digest(value: &Value) -> [u8; 32] {
 
 impl MineValues {
     /// Loads the report counter and the names of reported functions from the data directory.
+    /// `incarnation` identifies the current lifetime of that directory, and is included in each
+    /// report.
     ///
     /// Fails if the file exists but cannot be read or decoded.
     pub fn open(dir: MinionDataDir, incarnation: u64) -> Result<Self, DataDirError> {
@@ -115,8 +118,8 @@ impl MineValues {
         })
     }
 
-    /// Sets the counter for the next report's stamp. This can make stamps go backwards, so it is
-    /// only for callers that break the ordering of reports on purpose.
+    /// Sets the sequence number of the next mine report. This can make the numbers go backwards, so
+    /// it is only for tests that inject a bug in the ordering of reports.
     pub(crate) fn set_next_counter(&mut self, counter: u64) {
         self.next_counter = counter;
     }
@@ -152,7 +155,9 @@ impl MineValues {
         }
     }
 
-    /// Assigns a new stamp to each value and queues it. Returns the stamps by function name.
+    /// Queues mine values for the masters, each with a new stamp, by which the masters order
+    /// reports. A value of `None` deletes the function's entry. Returns the stamps by function
+    /// name.
     ///
     /// Fails without queueing anything if a value is too large, the queue is full, or the counter
     /// file cannot be written.
@@ -229,8 +234,9 @@ impl MineValues {
         (!reports.is_empty()).then_some(reports)
     }
 
-    /// Records that the masters have committed the reports with these function names and stamps,
-    /// and notifies the callers that waited for them.
+    /// Records that the masters have committed the mine reports in `stamps`, and notifies the
+    /// callers that waited for them. Each report is identified by its function name and its stamp
+    /// (sequence number).
     pub fn handle_committed(&mut self, stamps: &[(String, MineStamp)]) {
         // Remove the reports from the queue, except where a newer value has replaced one.
         let mut file = self.file.clone();
@@ -267,8 +273,8 @@ impl MineValues {
         self.notify_waiters();
     }
 
-    /// Queues the reports with these function names and stamps again, after their call failed
-    /// temporarily.
+    /// Queues mine reports again after their call failed temporarily. `stamps` identifies each by
+    /// its function name and sequence number.
     pub fn handle_failed(&mut self, stamps: &[(String, MineStamp)]) {
         for (function, stamp) in stamps {
             if let Some(pending) =
@@ -279,8 +285,9 @@ impl MineValues {
         }
     }
 
-    /// Drops the reports with these function names and stamps, after the master rejected their call
-    /// permanently. Callers that wait for them get an error.
+    /// Drops mine reports after the master rejected their call permanently. `stamps` identifies
+    /// each by its function name and sequence number. Callers that wait for them get an error with
+    /// `reason`.
     pub fn handle_invalid(&mut self, stamps: &[(String, MineStamp)], reason: &str) {
         for (function, stamp) in stamps {
             if self.pending.get(function).is_some_and(|pending| pending.stamp == *stamp) {
@@ -349,7 +356,7 @@ mod tests {
             let mut values = open_values(&disk);
             for round in 0..700 {
                 values.report(vec![("f".into(), Some(json!(round)))], None);
-                let reports = values.next_call().expect("waits");
+                let reports = values.next_call().expect("a report is queued");
                 assert!(Some(reports[0].stamp) > newest);
                 newest = Some(reports[0].stamp);
                 values.handle_failed(&stamps(&reports));
@@ -364,14 +371,14 @@ mod tests {
         let (first, mut first_done) = oneshot::channel();
         let (second, mut second_done) = oneshot::channel();
         values.report(vec![("f".into(), Some(json!(1)))], Some(first));
-        let old = values.next_call().expect("waits");
+        let old = values.next_call().expect("a report is queued");
         values.report(vec![("f".into(), Some(json!(2)))], Some(second));
         values.handle_committed(&stamps(&old));
         assert!(matches!(first_done.try_recv(), Ok(Ok(()))));
         assert!(second_done.try_recv().is_err(), "the newer value is not committed yet");
         assert!(values.is_current("f", &json!(2)) && !values.is_current("f", &json!(1)));
 
-        let new = values.next_call().expect("waits");
+        let new = values.next_call().expect("a report is queued");
         assert_eq!(new[0].value, Some(json!(2)));
         values.handle_committed(&stamps(&new));
         assert!(matches!(second_done.try_recv(), Ok(Ok(()))));
@@ -386,7 +393,7 @@ mod tests {
         assert_eq!(values.names(), ["f"]);
 
         values.report(vec![("f".into(), None)], None);
-        let reports = values.next_call().expect("waits");
+        let reports = values.next_call().expect("a report is queued");
         assert_eq!(reports[0].value, None);
 
         values.handle_committed(&stamps(&reports));

@@ -279,14 +279,14 @@ mod tests {
         let mut outbox = Outbox::open(disk.clone(), "/outbox".into()).expect("opens");
         outbox.put(jid(1), &outcome("a")).expect("written");
         let path = Path::new("/outbox").join(jid(1).to_string());
-        let mut bytes = disk.read(&path, 1 << 20).expect("read").expect("there");
+        let mut bytes = disk.read(&path, 1 << 20).expect("read").expect("the file exists");
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
-        disk.replace(&path, &bytes).expect("bent");
+        disk.replace(&path, &bytes).expect("written");
         assert_eq!(join_parts(&outbox.load(jid(1)).expect("read")).kind, OutcomeKind::Interrupted);
 
         let aside = disk.read(&path.with_extension("aside"), 1 << 20).expect("read");
-        assert_eq!(aside, Some(bytes), "kept for people");
+        assert_eq!(aside, Some(bytes), "the damaged file is saved for an operator");
     }
 
     #[test]

@@ -39,7 +39,10 @@ impl Refusals {
     pub fn count(&mut self, reason: &'static str, now: Duration) -> Option<u64> {
         let row = self.rows.entry(reason).or_default();
         row.count += 1;
-        if row.logged_at.is_some_and(|told| now.saturating_sub(told) < REFUSAL_LOG_INTERVAL) {
+        if row
+            .logged_at
+            .is_some_and(|logged_at| now.saturating_sub(logged_at) < REFUSAL_LOG_INTERVAL)
+        {
             row.suppressed += 1;
             return None;
         }
@@ -141,11 +144,11 @@ mod tests {
             logged.extend(refusals.count("job_signature", Duration::from_millis(millis)));
         }
 
-        assert_eq!(logged, [0, 9_999, 9_999], "three lines, which say what they stand for");
+        assert_eq!(logged, [0, 9_999, 9_999], "three log lines, each with its suppressed count");
         assert_eq!(
             refusals.count("job_malformed", Duration::from_secs(25)),
             Some(0),
-            "each reason for itself"
+            "each reason has its own rate limit"
         );
         assert_eq!(
             refusals.counts().collect::<Vec<_>>(),

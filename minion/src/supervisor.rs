@@ -13,8 +13,8 @@
 //! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
 //! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
 //! until it succeeds or the data directory is gone. A killed supervisor leaves its command running.
-//! The agent kills that command (see [`crate::modules::job_processes`]) before it reports the job as
-//! interrupted.
+//! The agent kills that command (see [`crate::modules::job_processes`]) before it reports the job
+//! as interrupted.
 
 use crate::dir::MinionDataDir;
 use crate::disk_reserve::{DataDirProblem, Reserve};
@@ -44,8 +44,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
 
-/// The maximum size in bytes of the input that a supervisor process reads. It covers a job, its
-/// envelope, and the minion's grains and settings.
+/// The maximum size in bytes of the input that a job's process reads from the agent. It covers a
+/// job, its envelope, and the minion's grains and settings.
 const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
 /// The pause before the first retry of writing a job's outcome. It doubles with each retry.
@@ -63,7 +63,7 @@ pub struct SupervisedExecutor {
 }
 
 impl SupervisedExecutor {
-    /// Creates an executor that starts each supervisor as `<program> supervise`.
+    /// Creates an executor that runs each job in a process started as `<program> supervise`.
     ///
     /// Pass `/proc/self/exe` to run the agent's own binary, even after an upgrade has replaced its
     /// file.
@@ -71,7 +71,8 @@ impl SupervisedExecutor {
         Self { program: program.into(), dir, tasks: TaskTracker::new() }
     }
 
-    /// Takes the lock of job `jid`. Returns `None` if a live supervisor holds it.
+    /// Takes the lock of job `jid`. Returns `None` if the process that runs the job is alive and
+    /// holds it.
     fn try_lock_job(&self, jid: JobId) -> io::Result<Option<File>> {
         try_lock(&self.dir, jid)
     }
@@ -98,8 +99,8 @@ impl Executor for SupervisedExecutor {
         Reserve::of(self.dir.root()).repair(&self.dir)
     }
 
-    fn start(&self, work: JobSpec, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
-        let jid = work.jid;
+    fn start(&self, spec: JobSpec, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
+        let jid = spec.jid;
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("supervise").arg("--data-dir").arg(self.dir.root());
         command.env(JOB_VARIABLE, jid.to_string());
@@ -110,7 +111,7 @@ impl Executor for SupervisedExecutor {
         let stdin = child.stdin.take();
         self.tasks.spawn(async move {
             if let Some(mut stdin) = stdin
-                && let Err(error) = stdin.write_all(&encode(&work)).await
+                && let Err(error) = stdin.write_all(&encode(&spec)).await
             {
                 tracing::error!(%jid, %error, "the supervisor did not take its work");
             }
@@ -151,7 +152,7 @@ impl Executor for SupervisedExecutor {
 
     fn kill_leftover_processes(&self, jid: JobId) -> io::Result<usize> {
         match self.started_job(jid) {
-            Some(work) if work.pid != 0 => job_processes::kill_job_processes(jid, work.pid),
+            Some(spec) if spec.pid != 0 => job_processes::kill_job_processes(jid, spec.pid),
             // The supervisor never started the job, so there are no processes.
             Some(_) | None => Ok(0),
         }
@@ -164,7 +165,7 @@ impl Executor for SupervisedExecutor {
 
         // The lock is held, so the pid in the start marker belongs to the live supervisor.
         let pid =
-            self.started_job(jid).and_then(|work| Pid::from_raw(i32::try_from(work.pid).ok()?));
+            self.started_job(jid).and_then(|spec| Pid::from_raw(i32::try_from(spec.pid).ok()?));
         let Some(pid) = pid else { return Ok(false) };
         match kill_process(pid, Signal::TERM) {
             Ok(()) => Ok(true),
@@ -202,7 +203,7 @@ pub enum SuperviseError {
     /// Standard input did not contain a valid job.
     #[error("no work on standard input: {0}; supervisors are started by the minion, not by hand")]
     InvalidInput(String),
-    /// Another supervisor is running this job or has already run it.
+    /// Another process is running this job or has already run it.
     #[error("job {0} was started before")]
     AlreadyStarted(JobId),
     /// The job's outcome could not be written to the outbox.
@@ -221,8 +222,8 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     // started by hand and may keep its terminal.
     let _ = rustix::process::setsid();
 
-    let mut work = read_job_spec()?;
-    let jid = work.jid;
+    let mut spec = read_job_spec()?;
+    let jid = spec.jid;
     let disk_error = |path: PathBuf| move |source| SuperviseError::Disk { path, source };
 
     // Make sure that no other supervisor is running this job or has already started it.
@@ -240,29 +241,31 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     // Handle SIGTERM before writing the start marker, because every started job must get an
     // outcome.
     let mut sigterm = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
-    let (grains, settings) = work.host.take().unwrap_or_default();
-    work.pid = std::process::id();
+    let (grains, settings) = spec.host.take().unwrap_or_default();
+    spec.pid = std::process::id();
 
     // Write the start marker. Without it, the job could run twice, so fail the job instead.
-    if let Err(error) = dir.disk().replace(&path, &encode(&work)) {
+    if let Err(error) = dir.disk().replace(&path, &encode(&spec)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
-        let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
+        let duration_ms = 0;
+        let outcome =
+            modules::outcome(&spec.function, Err(FunctionError::Failed(text)), duration_ms);
         write_outcome_with_retries(&dir, jid, &outcome).await?;
         return Ok(());
     }
 
     let context = Context {
-        id: work.minion.clone(),
+        id: spec.minion.clone(),
         job: Some(jid),
         grains,
         clock,
-        output_bytes_max: cast::saturating::<usize>(work.output_bytes_max),
+        output_bytes_max: cast::saturating::<usize>(spec.output_bytes_max),
     };
 
     let masters = Arc::new(SocketMasters::new(dir.root()));
     let location = RunLocation {
         masters: Some(masters),
-        revisions: work.revisions.clone(),
+        revisions: spec.revisions.clone(),
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");
@@ -271,10 +274,10 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     let outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
-            let outcome = killed_outcome(&work.function, &job_processes::kill_in_own_session(&jid.to_string()));
+            let outcome = killed_outcome(&spec.function, &job_processes::kill_in_own_session(&jid.to_string()));
             KnownSecrets::load(dir.root()).masked(outcome)
         }
-        outcome = saltern_states::run(context, settings, location, work.invocation()) => outcome,
+        outcome = saltern_states::run(context, settings, location, spec.invocation()) => outcome,
     };
 
     fault_point!("job.run.after");

@@ -58,8 +58,8 @@ pub enum JobRefusal {
     /// The job belongs to another cluster.
     #[error("it is of cluster {0}")]
     Cluster(ClusterId),
-    /// The job was signed before the cluster was restored or recovered, so its generation is
-    /// fenced.
+    /// The job was signed before the cluster was restored or recovered, and jobs from that earlier
+    /// generation are no longer obeyed.
     #[error("it is of generation {found}, the lowest obeyed is {lowest}")]
     Generation {
         /// The cluster generation in which the job was signed.

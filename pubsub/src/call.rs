@@ -25,7 +25,7 @@ pub struct MinionCredentials {
     pub identity: Identity,
     /// The minion's id.
     pub minion: MinionId,
-    /// The CA, cluster and generation that a master must have.
+    /// The CA, cluster id and cluster generation that a master's certificate must match.
     pub expectation: MasterRequirements,
 }
 
@@ -44,7 +44,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Opens a session by running the handshake with the master over `link`.
+    /// Opens a minion's session by running the handshake with the master over `link`.
     ///
     /// Fails if the link breaks, `timeout` passes, or the master does not prove its identity. Fails
     /// with [`SessionError::Slot`] if the master is busy and tells the minion when to come back.
@@ -57,8 +57,9 @@ impl Session {
         Self::open_at_slot(link, credentials, None, entropy, timeout).await
     }
 
-    /// Opens a session like [`Session::open`], presenting the `ticket` that this master issued when
-    /// it was busy, if there is one.
+    /// Opens a minion's session by running the handshake with the master over `link`. If this
+    /// master was busy earlier and told the minion when to come back, `ticket` is the proof of that
+    /// appointment.
     ///
     /// Fails if the link breaks, `timeout` passes, or the master does not prove its identity. Fails
     /// with [`SessionError::Slot`] if the master is busy and tells the minion when to come back.
@@ -82,7 +83,8 @@ impl Session {
     }
 }
 
-/// Runs the minion's side of the three-message handshake.
+/// Runs the minion's side of the three-message handshake. `ticket` proves that this master, when it
+/// was busy, told the minion to come back now.
 async fn handshake(
     mut link: Link,
     mut initiator: Initiator,

@@ -34,7 +34,7 @@ pub struct Congestion {
     outcome: Arc<Mutex<SelectionOutcome>>,
 }
 
-/// The result of the most recent attempt to select the algorithm.
+/// The result of the most recent attempt to set a socket's TCP congestion control algorithm.
 #[derive(Debug, Default)]
 struct SelectionOutcome {
     /// The reason why the kernel refused the algorithm, or `None` if it did not.
@@ -74,8 +74,8 @@ impl Congestion {
         }
     }
 
-    /// Tries the algorithm on a spare socket, so that a refusal is known before the first
-    /// connection.
+    /// Tries the congestion control algorithm on a spare socket, to learn before the first
+    /// connection whether the kernel refuses it.
     pub fn probe(&self) {
         // If no socket can be opened now, the first connection will reveal a refusal.
         if let Ok(socket) = Socket::new(Domain::IPV4, Type::STREAM, None) {

@@ -67,6 +67,8 @@ impl Disk for SystemDisk {
         self.replace_after(path, bytes, &mut || Ok(()))
     }
 
+    /// Atomically replaces `path` with `bytes`, through a temporary file. `before_rename` runs once
+    /// that file is synced. If it fails, `path` stays unchanged.
     fn replace_after(
         &self,
         path: &Path,
@@ -102,6 +104,9 @@ impl Disk for SystemDisk {
 
         before_rename()?;
         std::fs::rename(&temporary, path).map_err(with_path(path))?;
+
+        // Sync the directory to make the rename durable, unless a test has enabled the deliberate
+        // bug that skips this.
         if planted::is(Planted::RenameWithoutDirsync) { Ok(()) } else { sync_dir(dir_of(path)) }
     }
 
@@ -118,6 +123,8 @@ impl Disk for SystemDisk {
         };
 
         file.write_all(bytes).map_err(with_path(path))?;
+
+        // Sync the data, unless a test has enabled the deliberate bug that skips this.
         if !planted::is(Planted::JournalNotFsynced) {
             file.sync_data().map_err(with_path(path))?;
         }

@@ -36,12 +36,13 @@ impl Publisher {
         Self { fanout, sealer, identity, entropy }
     }
 
-    /// Returns the current fan-out key, to give to a minion that has opened a new session.
+    /// Returns the key that currently encrypts this master's broadcasts, to give to a minion that
+    /// has opened a new session.
     pub fn key(&self) -> FanoutKey {
         self.sealer.key().clone()
     }
 
-    /// Returns the number of frames encrypted under the current key.
+    /// Returns the number of broadcasts encrypted under the current encryption key.
     pub fn frames_sealed(&self) -> u64 {
         self.sealer.frames_sealed()
     }
@@ -55,8 +56,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Switches to a new random fan-out key with the next epoch, and returns it. The caller must
-    /// send the key to every minion that may keep listening.
+    /// Switches to a new random key for encrypting broadcasts, numbered with the next epoch, and
+    /// returns it. The caller must send the key to every minion that may keep listening.
     ///
     /// Call this after a minion's key was revoked, and at least once an hour.
     pub fn rekey(&mut self) -> FanoutKey {

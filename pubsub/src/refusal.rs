@@ -2,7 +2,7 @@
 //! and modified messages, and a minion rejects peers that pose as a master.
 //!
 //! The reasons are a small fixed set of strings, suitable as a metrics label. Fan-out frames have
-//! their own counters in [`crate::subscriber::RefusedRefusedFrameTotals`].
+//! their own counters in [`crate::subscriber::RefusedFrames`].
 
 use crate::channel::SessionError;
 use parking_lot::Mutex;

@@ -27,7 +27,7 @@ pub type ServedReceiver = MessageReceiver<ToMaster>;
 pub struct MasterCredentials {
     /// The master's private key.
     pub identity: Identity,
-    /// The certificate which states that the key belongs to a master of the cluster.
+    /// The certificate which states that the key in `identity` belongs to a master of the cluster.
     pub certificate: Signed<Certificate>,
     /// The public key of the CA that issued the certificate.
     pub ca: PublicKey,
@@ -74,8 +74,9 @@ impl UnauthenticatedPeer {
         &self.link.peer
     }
 
-    /// Returns the ticket in the peer's hello, if a busy master gave it one earlier. The ticket has
-    /// not been validated.
+    /// Returns the ticket in the peer's first handshake message, if there is one. A busy master
+    /// issues a ticket when it tells a minion to come back later. The ticket has not been
+    /// validated.
     #[must_use]
     pub fn ticket(&self) -> Option<Ticket> {
         Ticket::in_hello(&self.hello)
@@ -145,7 +146,8 @@ impl UnauthenticatedPeer {
 }
 
 impl ServedSession {
-    /// Runs the master's whole side of the handshake over `link`, without admission control.
+    /// Runs the master's whole side of the handshake over `link`. It never tells the minion to come
+    /// back later, however busy the master is.
     ///
     /// Fails if the link breaks, `timeout` passes, or the peer sends an invalid message or does not
     /// prove that it owns its key.

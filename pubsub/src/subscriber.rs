@@ -16,8 +16,8 @@ use saltern_wire::session::FanoutGrant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The maximum total size of the frames that wait for their key to arrive, in bytes. It allows for
-/// a few of the largest frames, or a few hundred ordinary ones.
+/// The maximum total size of the broadcast frames that wait for their decryption key to arrive, in
+/// bytes. It allows for a few of the largest frames, or a few hundred ordinary ones.
 ///
 /// A key arrives less than a second after its first frame. Jobs in frames that do not fit are
 /// recovered when the master offers its open jobs again.
@@ -33,7 +33,7 @@ pub struct RefusedFrames {
     pub wrong_master: u64,
     /// The number of frames that the master had not signed, or that did not decrypt under its key.
     pub forged: u64,
-    /// The number of frames whose key had expired or had not arrived.
+    /// The number of broadcast frames whose decryption key had expired or had not arrived.
     pub unknown_epoch: u64,
     /// The number of frames that were duplicates or out of order.
     pub replayed: u64,
@@ -51,7 +51,7 @@ pub struct Subscriber {
     link: Box<dyn LinkReceiver>,
     opener: FrameOpener,
     clock: Arc<dyn Clock>,
-    /// Frames that wait for their key to arrive.
+    /// Broadcast frames that wait for their decryption key to arrive.
     parked: VecDeque<Bytes>,
     parked_bytes: usize,
     /// Decrypted broadcasts that the caller has not received yet.
@@ -63,8 +63,8 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Subscribes to a master's fan-out, using the address, capability and key in `grant`.
-    /// `public_key` is the certified key of the master that sent the grant.
+    /// Subscribes to a master's broadcasts, using the address, one-time access token and decryption
+    /// key in `grant`. `public_key` is the certified signing key of the master that sent the grant.
     ///
     /// Fails if the transport cannot subscribe at that address.
     pub async fn open(
@@ -115,8 +115,8 @@ impl Subscriber {
         has_advanced
     }
 
-    /// Installs a new fan-out key that arrived through the session, and decrypts the frames that
-    /// were waiting for it.
+    /// Installs a new key for decrypting broadcasts, which the master sent through the session, and
+    /// decrypts the frames that were waiting for it.
     pub fn rekey(&mut self, key: FanoutKey) {
         self.opener.rekey(key, self.clock.monotonic());
         self.parked_bytes = 0;
@@ -130,8 +130,9 @@ impl Subscriber {
         self.refused
     }
 
-    /// Decrypts `frame` and queues its broadcast. Parks the frame if its key has not arrived yet,
-    /// and otherwise counts it as rejected.
+    /// Decrypts `frame` and queues its broadcast. If the frame's decryption key has not arrived
+    /// yet, stores the frame for later, as far as space allows. Any other frame that does not open
+    /// is counted as rejected.
     fn handle_frame(&mut self, frame: Bytes) {
         let error = match self.opener.open(&frame, self.clock.monotonic()) {
             Ok(broadcast) => {
@@ -142,6 +143,7 @@ impl Subscriber {
         };
 
         match error {
+            // An epoch numbers a broadcast key. A newer one means that the key is still on its way.
             OpenError::UnknownEpoch { epoch, newest }
                 if epoch > newest && self.parked_bytes + frame.len() <= PARKED_BYTES_MAX =>
             {

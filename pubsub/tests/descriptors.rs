@@ -81,8 +81,8 @@ async fn connect(address: &Address, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// Checks the number of descriptors per connection that [`saltern_pubsub::zmq::Needs`] assumes when
-/// it computes how many minions a master can serve.
+/// Checks the number of descriptors per connection that [`saltern_pubsub::zmq::RequiredResources`]
+/// assumes when it computes how many minions a master can serve.
 #[tokio::test]
 async fn a_connection_costs_a_master_one_descriptor() {
     const EACH: usize = 40;
@@ -98,6 +98,9 @@ async fn a_connection_costs_a_master_one_descriptor() {
         ));
         let capability = Capability([number as u8; 16]);
         fanout.admit(capability);
+
+        // A ZMTP frame: no flags, a length of 17, the code 1 for "subscribe", and the 16-byte
+        // token.
         let subscription = [&[0, 17, 1], &capability.0[..]].concat();
         held.push((
             connect(&fanout.address(), &[handshake_bytes("SUB"), subscription].concat()).await,
@@ -105,7 +108,7 @@ async fn a_connection_costs_a_master_one_descriptor() {
         ));
     }
 
-    wait_until("all are welcome", || fanout.subscribers() == EACH).await;
+    wait_until("all subscribers are admitted", || fanout.subscribers() == EACH).await;
     let connections = 2 * EACH;
     let added = stable_descriptor_count().await - before;
 
@@ -150,6 +153,8 @@ async fn send_oversized_frame(address: &Address) {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
     bytes[12..16].copy_from_slice(b"NULL");
+
+    // The flag 2 announces an 8-byte length.
     bytes.push(2);
     bytes.extend_from_slice(&(1_u64 << 40).to_be_bytes());
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
@@ -158,6 +163,11 @@ async fn send_oversized_frame(address: &Address) {
     while let Ok(1..) = stream.read(&mut discarded).await {}
 }
 
+/// Checks that closed connections leave no file descriptor open, and that a master recovers after
+/// it has run out of descriptors.
+///
+/// A master has two ports: `listener` for sessions, and `fanout` for broadcasts. A subscriber
+/// presents a capability, which is a one-time token.
 #[tokio::test]
 async fn descriptors_are_released_and_running_out_is_survived() {
     let limits = ConnectionLimits {
@@ -208,13 +218,13 @@ async fn descriptors_are_released_and_running_out_is_survived() {
     let address = format!("127.0.0.1:{}", listener.address().port()).parse().expect("address");
     let mut connected = Vec::new();
     for socket in flood {
-        connected.push(socket.connect(address).await.expect("the kernel completes it"));
+        connected.push(socket.connect(address).await.expect("the kernel completes the connection"));
     }
 
     // Accepting fails, but backs off instead of spinning.
     let counters = transport.counters();
     wait_until("accepting fails", || counters.accept_failed.load(Relaxed) > 0).await;
-    assert!(counters.accept_failed.load(Relaxed) < 100, "accepting rests between failures");
+    assert!(counters.accept_failed.load(Relaxed) < 100, "accepting pauses between failures");
 
     // Once descriptors are available again, the master serves links and has leaked nothing.
     drop(connected);

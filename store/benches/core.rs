@@ -26,7 +26,8 @@ use world::{TestReplica, TestStorage};
 /// The size of each payload, in bytes.
 const PAYLOAD_BYTES: usize = 256;
 
-/// The number of returns in one log entry, as a master's inbox batches them.
+/// The number of returns in one log entry. A master combines the returns that it receives in this
+/// way.
 const RETURNS: u32 = 256;
 
 /// The number of log entries that are appended or applied together.
@@ -56,7 +57,7 @@ fn append(bencher: Bencher<'_, '_>, engine: &str) {
         next += GROUP;
         let (done, durable) = mpsc::channel();
         log.append(entries, Box::new(move |result| done.send(result).expect("the bench waits")));
-        durable.recv().expect("it is called back").expect("it is written");
+        durable.recv().expect("the callback runs").expect("the entries are written");
     });
 }
 
@@ -75,7 +76,7 @@ fn apply_returns(bencher: Bencher<'_, '_>, engine: &str) {
         let jid = replica.open_job(1, &ordinals);
         replica.command_entry(record_returns(jid))
     });
-    bencher.bench_local_values(|item| tables.apply(&[item]).expect("it follows"));
+    bencher.bench_local_values(|item| tables.apply(&[item]).expect("the entry applies"));
 }
 
 /// Measures applying a group of log entries in one call, each with a single mine value.
@@ -97,7 +98,7 @@ fn apply_single(bencher: Bencher<'_, '_>, engine: &str) {
         });
         items.collect::<Vec<_>>()
     });
-    bencher.bench_local_values(|items| tables.apply(&items).expect("they follow"));
+    bencher.bench_local_values(|items| tables.apply(&items).expect("the entries apply"));
 }
 
 /// Measures decoding a log entry that is full of returns, as a follower does.

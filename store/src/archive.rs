@@ -57,7 +57,8 @@ impl Export {
         Ok(Self { engine, dir: dir.into(), kv: Some(kv), index, health })
     }
 
-    /// Creates a checkpoint of `tables` in `dir`, opens it read-only and loads its index.
+    /// Creates a checkpoint of `tables` in `dir` and opens it read-only. Returns the in-memory
+    /// lookup index built from its rows, and its database.
     fn open(
         engine: &dyn Engine,
         tables: &Tables,
@@ -96,8 +97,8 @@ impl Export {
     /// Calls `visit` with the table name, key and value of every row, table by table and in key
     /// order.
     ///
-    /// Returns summary counts for operators, such as the number of accepted keys and of jobs.
-    /// Returns `None` if `visit` stopped early.
+    /// Returns summary counts for operators, such as the number of accepted minion keys and of
+    /// jobs. Returns `None` if `visit` stopped early.
     ///
     /// Fails if a row cannot be read or decoded. Corruption is also recorded in the store's health.
     pub fn visit_rows(

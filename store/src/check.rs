@@ -93,9 +93,10 @@ impl CheckReport {
         self.items.push(CheckItem { name: name.into(), verdict, detail: detail.into() });
     }
 
-    /// Adds an item called `name` to the report. On success, `result` holds a value, which is
-    /// returned, with the item's verdict and detail. An error is added as a finding, and `None` is
-    /// returned.
+    /// Adds the finding for the part `name` to the report.
+    ///
+    /// If `result` is `Ok`, it supplies the verdict and the description, and its first element is
+    /// returned. An error is turned into a verdict and a description, and `None` is returned.
     fn record<T>(
         &mut self,
         name: &str,
@@ -192,10 +193,11 @@ fn check_mark(
     report.record("the durable mark", read())
 }
 
-/// Reads the whole log, compares it with the durable mark, and adds the finding to `report`.
+/// Reads the whole Raft log, checks that it reaches as far as it is known to have been synced, and
+/// adds the finding to `report`. Returns the log's position, or `None` if the log failed the check.
 ///
-/// `mark_row` is `None` if the mark is unreadable, and `Some(None)` if there is no mark. Returns
-/// the log's position, or `None` if the log failed the check.
+/// `mark_row` is the content of the mark file, which records the synced position. It is `None` if
+/// that file is unreadable, and `Some(None)` if it does not exist.
 fn check_log<E: LogEntry>(
     engine: &dyn Engine,
     data_dir: &Path,
@@ -222,6 +224,7 @@ fn check_log<E: LogEntry>(
             Some(None) | None => {}
         }
 
+        // A "synced group" is a batch of writes that was synced together. `generation` counts them.
         let detail = match (first_index, position.last) {
             (Some(first_index), Some((last, _))) => {
                 format!("entries {first_index} to {last}, synced group {}", position.generation)
@@ -278,8 +281,8 @@ fn check_state(
 
         let kv = engine.open_read_only(&dir.join(current_dir), InstanceKind::State)?;
 
-        // Load the index first. It rejects a newer feature level, whose rows must not be reported
-        // as corrupt.
+        // Load the in-memory index first. Loading rejects tables written by a newer build, whose
+        // rows must not be reported as corrupt.
         let index = Index::load(&kv)?;
         let rows = tables::verify(kv.as_ref())?;
         Ok((
@@ -313,6 +316,8 @@ fn check_snapshots(
     report: &mut CheckReport,
 ) -> Result<u64, StoreError> {
     let dir = data_dir.join(SNAPSHOTS);
+
+    // `newest` is the highest applied log index of any intact snapshot.
     let mut newest = 0;
     let mut snapshot_ids = Vec::new();
     let names = engine.list(&dir)?;

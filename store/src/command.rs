@@ -64,7 +64,8 @@ pub enum Command {
     Master(MasterCommand),
     /// A change to the replicated settings.
     Settings(SettingsCommand),
-    /// Raises the cluster's feature level, once every voter runs a build that supports the new
+    /// Raises the cluster's feature level, the version number that decides which commands and
+    /// formats may be used. It is proposed once every voter runs a build that supports the new
     /// level.
     ///
     /// A level that is already reached changes nothing. A replica whose build does not support the
@@ -89,7 +90,7 @@ pub enum Command {
 /// A command that changes minion keys.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum KeyCommand {
-    /// Submits a key that a minion presented and that the cluster does not have yet.
+    /// Submits a public key that a minion presented and that the cluster does not have yet.
     ///
     /// The key becomes pending, or accepted if the setting `auto_accept` allows it. It is denied if
     /// the minion id belongs to another key. Repeating the command changes nothing.
@@ -99,36 +100,38 @@ pub enum KeyCommand {
         /// The minion's public key.
         public_key: PublicKey,
         /// The minion's IPv4 address or IPv6 /64 network, if the master knows it. The number of
-        /// pending keys is limited per source.
+        /// pending minion keys is limited per such address.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         source: Option<String>,
     },
-    /// Flags an accepted key as cloned, because two agents used it at the same time. Repeating the
-    /// command changes nothing. The next decision on the key clears the flag.
+    /// Flags an accepted minion key as cloned, because two minion processes used it at the same
+    /// time. Repeating the command changes nothing. The flag is cleared when an operator next
+    /// decides on the key.
     Cloned {
         /// The minion that owns the key.
         minion: MinionId,
-        /// The key that both agents used.
+        /// The public key that both minion processes used.
         public_key: PublicKey,
     },
     /// A change to enrolment tokens or `autosign_grains`.
     Enrolment(saltern_wire::enrolment::EnrolmentCommand),
-    /// Accepts exactly the listed keys. A key that has since been deleted or replaced is skipped.
+    /// Accepts exactly the listed minion keys. A key that has since been deleted or replaced is
+    /// skipped.
     Accept {
         /// The minion id and fingerprint of each key to accept.
         keys: Vec<(MinionId, Fingerprint)>,
         /// The name of the operator who accepts the keys.
         by: String,
     },
-    /// Rejects exactly the listed keys and ends their sessions. The keys stay stored, so that they
-    /// are refused in future.
+    /// Rejects exactly the listed minion keys and ends their sessions. The keys stay stored, so
+    /// that they are refused in future.
     Reject {
         /// The minion id and fingerprint of each key to reject.
         keys: Vec<(MinionId, Fingerprint)>,
         /// The name of the operator who rejects the keys.
         by: String,
     },
-    /// Deletes exactly the listed keys and ends their sessions. The minions may enrol again.
+    /// Deletes exactly the listed minion keys and ends their sessions. The minions may enrol again.
     Delete {
         /// The minion id and fingerprint of each key to delete.
         keys: Vec<(MinionId, Fingerprint)>,
@@ -140,8 +143,8 @@ pub enum KeyCommand {
 /// A command that changes the stored information about a minion.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MinionCommand {
-    /// Replaces all of a minion's grains, and records which incarnation of the minion reported
-    /// them.
+    /// Replaces all of a minion's grains, and records which installation of the minion (its
+    /// incarnation) reported them.
     Facts {
         /// The minion that reported the grains.
         minion: MinionId,
@@ -174,16 +177,16 @@ pub enum JobCommand {
         /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Records acceptances and then returns, in a single log entry. The reply is the same as for
-    /// [`JobCommand::Record`].
+    /// Records that minions accepted jobs, and then records job returns, in a single log entry. The
+    /// reply is [`Reply::Recorded`], with one outcome for each part of a return.
     Deliver {
         /// The acceptances, each as a job id and the minion's ordinal (its dense number).
         accepted: Vec<(JobId, Ordinal)>,
         /// Each part of a return, with the ordinal (dense number) of the minion that sent it.
         returns: Vec<(Ordinal, ReturnPart)>,
     },
-    /// Opens a job like `Open`, but as a batch job that runs on a limited number of minions at a
-    /// time. The state machine decides which minions run it next.
+    /// Opens a batch job, which runs on a limited number of minions at a time. The state machine
+    /// decides which minions run it next.
     #[serde(rename = "Roll")]
     OpenBatch {
         /// The job, signed by the master that received it. Its time to live covers the run on all
@@ -216,16 +219,16 @@ pub enum JobCommand {
 /// A command that changes mine data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum MineCommand {
-    /// Stores mine values from one minion. Each is stored only if its stamp is newer than the
-    /// stored stamp for that function.
+    /// Stores mine values from one minion. Each value has a stamp that orders the minion's reports,
+    /// and is stored only if that stamp is newer than the stored one for its function.
     Report {
         /// The ordinal (dense number) of the reporting minion.
         minion: Ordinal,
         /// The reported mine values.
         reports: Vec<MineReport>,
     },
-    /// Advances the stamps of mine values that minions reported again without a change. This keeps
-    /// an older value that is still in transit from replacing the newer one.
+    /// Advances the stamps (version numbers) of mine values that minions reported again without a
+    /// change. This keeps an older value that is still in transit from replacing the newer one.
     ///
     /// A stamp only advances if the stored value is still the one that the proposing master
     /// compared with.
@@ -242,9 +245,10 @@ pub struct MineAffirmation {
     pub minion: Ordinal,
     /// The name of the mine function.
     pub function: String,
-    /// The stamp of the stored value that the proposing master compared the report with.
+    /// The version stamp of the stored mine value that the proposing master found to be equal to
+    /// the report.
     pub held: MineStamp,
-    /// The stamp of the new report.
+    /// The version stamp of the new report, which replaces the stored stamp.
     pub stamp: MineStamp,
 }
 
@@ -259,8 +263,8 @@ pub enum MasterCommand {
         cluster: ClusterId,
         /// The CA's public key. At this point, the first master holds the entire private key.
         ca: PublicKey,
-        /// A ciphertext that only the current state secret can decrypt. Masters use it to verify
-        /// their copy of that secret.
+        /// A ciphertext that only the current state secret (the key that encrypts sensitive
+        /// replicated data) can decrypt. Masters use it to verify their copy of that secret.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
         /// The CA's X.509 certificate, in PEM format.
@@ -270,7 +274,8 @@ pub enum MasterCommand {
         master_list: Signed<MasterList>,
         /// The initial replicated settings, taken from the first master's YAML configuration.
         settings: Box<Settings>,
-        /// The first master's feature level, which becomes the cluster's level.
+        /// The first master's feature level (the newest commands and formats that it supports),
+        /// which becomes the cluster's level.
         level: u32,
     },
     /// Creates a token with which new masters can join. The replicated state stores only the hash
@@ -297,9 +302,9 @@ pub enum MasterCommand {
         /// The public key of the joining master.
         public_key: PublicKey,
     },
-    /// Records the decision on a new master list before it is signed. A majority of the masters
-    /// only signs a list that is recorded this way. The signed list then follows as
-    /// [`MasterCommand::MasterList`].
+    /// Records the next master list before it is signed. Signing with the CA's key takes a majority
+    /// of the masters, and they sign only a list that is recorded this way. The signed list then
+    /// follows as [`MasterCommand::MasterList`].
     ///
     /// Refused unless the list's version is exactly one above the stored version in the same
     /// generation. Also refused if another list is waiting to be signed. The master that lost the
@@ -309,8 +314,8 @@ pub enum MasterCommand {
         #[serde(rename = "directory")]
         master_list: MasterList,
     },
-    /// Installs a new master list that is signed with the CA's key. Refused unless its version is
-    /// exactly one above the stored version in the same generation.
+    /// Installs a new master list that is signed with the CA's key. Refused unless it has the
+    /// stored list's cluster generation, and a version that is exactly one higher.
     #[serde(rename = "Directory")]
     MasterList {
         /// The new master list.
@@ -342,7 +347,8 @@ pub enum MasterCommand {
         cluster: ClusterId,
         /// The CA's X.509 certificate for that cluster id, in PEM format.
         ca_certificate_pem: String,
-        /// A ciphertext that only this master's state secret can decrypt.
+        /// A ciphertext that only this master's state secret (the key that encrypts sensitive
+        /// replicated data) can decrypt.
         #[serde(with = "serde_bytes")]
         secret_check: Vec<u8>,
         /// The new public key of the CA, if the CA changes. It changes when a backup is restored
@@ -376,20 +382,22 @@ pub enum SettingsCommand {
 /// ever appear in the log, which holds only ciphertexts and public values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecretCommand {
-    /// Requests a new state secret to replace the one numbered `epoch`. Changes nothing if that
-    /// secret has already been replaced.
+    /// Requests a new state secret (the key that encrypts sensitive replicated data) to replace the
+    /// one numbered `epoch`. Changes nothing if that secret has already been replaced.
     Want {
         /// The number of the state secret to replace.
         epoch: u64,
     },
-    /// Commits the cluster to a newly generated next state secret, replacing any earlier candidate.
-    /// Masters store no other candidate.
+    /// Announces a newly generated candidate for the next state secret, the key that encrypts
+    /// sensitive replicated data. It replaces any earlier candidate, and masters store only the
+    /// announced one.
     ///
     /// Refused unless a new secret with that number was requested, and a master in the current
     /// master list signed for it.
     Draw(crate::secret::DrawnSecret),
-    /// Activates the state secret of the last `Draw`, once a majority of the voters has it on disk.
-    /// Unused join tokens become invalid.
+    /// Activates the new state secret (the key that encrypts sensitive replicated data) that the
+    /// last [`Self::Draw`] announced, once a majority of the voters has it on disk. Unused join
+    /// tokens become invalid.
     ///
     /// Refused for any other secret, and if a master has been removed since the `Draw`.
     Rotate {
@@ -402,28 +410,31 @@ pub enum SecretCommand {
     /// Starts to redistribute the CA's private key among `holders`, a majority of whom can then
     /// sign. Replaces any redistribution in progress.
     ///
-    /// Refused if the dealers' shares do not make up the key, or if their commitments do not match
-    /// their shares. Also refused if a holder is not a master, or if there are fewer holders than
-    /// the master list requires.
+    /// The dealers are current holders, each of which splits its own share among the new holders.
+    /// Refused if the dealers' shares do not make up the key, or if their public commitments do not
+    /// match their shares. Also refused if a holder is not a master, or if there are fewer holders
+    /// than the master list requires.
     Share {
-        /// The current holders that deal out the new shares. There are as many as are needed to
-        /// sign, so their shares make up the key.
+        /// The masters that hold shares of the CA's key now, and that split them into the new
+        /// shares. There are as many as are needed to sign, so their shares make up the key.
         dealers: Vec<MasterId>,
         /// The masters that will hold the new shares.
         holders: Vec<MasterId>,
-        /// The number of the redistribution for which the dealers made their commitments. The
-        /// command is refused unless it is the next number.
+        /// The sequence number of this redistribution of the CA's key, to which `commitments` are
+        /// bound. The command is refused unless it is the next number.
         #[serde(default)]
         number: u64,
-        /// One commitment for each dealer, in the order of `dealers`.
+        /// The public values with which the new key shares can be verified, one commitment for each
+        /// master in `dealers`, in the same order.
         #[serde(default)]
         commitments: Vec<DealerCommitment>,
     },
-    /// Records that a holder of the CA's key dealt invalid shares, so that operators can see it and
-    /// leaders prefer other dealers.
+    /// Records that a master sent invalid shares while the CA's key was being redistributed.
+    /// Operators can then see it, and leaders prefer other masters for the next attempt.
     Accuse(Accusation),
-    /// Completes the redistribution in progress, once enough of the new holders to sign have their
-    /// shares on disk. Refused if the shares do not belong to the CA's key.
+    /// Completes a redistribution of the shares of the CA's key, once as many new holders as are
+    /// needed to sign have their shares on disk. Refused if the shares do not belong to the CA's
+    /// key.
     Shared {
         /// The masters that now hold shares of the CA's key.
         holders: Holders,
@@ -468,8 +479,8 @@ pub enum AccessCommand {
 /// Operators' other commands are audited automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuditCommand {
-    /// Adds an entry to the audit log, attributed to the proposal's actor. Does nothing if the
-    /// proposal has no actor.
+    /// Adds an entry to the audit log, attributed to the operator in [`Proposal::actor`]. Does
+    /// nothing if that is `None`.
     Note {
         /// The name of the action, such as `snapshot.save` or `drill.run`.
         action: String,
@@ -489,7 +500,7 @@ pub type Applied = Result<Reply, CommandError>;
 pub enum Reply {
     /// The command succeeded and has no data to return.
     Done,
-    /// The records of the keys that changed. For deleted keys, these are the records before
+    /// The records of the minion keys that changed. For deleted keys, these are the records before
     /// deletion.
     Keys(Vec<saltern_wire::key::KeyRecord>),
     /// The job was opened.
@@ -535,7 +546,7 @@ pub enum CommandError {
     /// The join token is unknown, used up or expired.
     #[error("{0}")]
     Token(String),
-    /// The actor lacks the permission.
+    /// The operator who issued the command lacks the permission for it.
     #[error("{0}")]
     Denied(String),
     /// The caller has used the request id for a different request.
@@ -586,11 +597,12 @@ pub enum Effect {
         /// The minion's final status: expired, unreachable, cancelled, skipped or killed.
         progress: saltern_wire::job::Progress,
     },
-    /// Minions got a slot in a batch job, so masters may now offer them the job.
+    /// Minions got their turn in a batch job, which runs on only a limited number at a time, so
+    /// masters may now offer them the job.
     Released {
         /// The job's id.
         jid: JobId,
-        /// The ordinals (dense numbers) of the minions that got a slot.
+        /// The ordinals (dense numbers) of the minions that may now run the batch job.
         ordinals: RoaringBitmap,
     },
     /// A job's status changed. An operator paused, resumed or ended the job, or it ended because a

@@ -46,7 +46,8 @@ pub struct Stores<E: LogEntry> {
 
 impl<E: LogEntry> Stores<E> {
     /// Opens the log, tables and snapshots in `data_dir`, and creates any that are missing. Takes a
-    /// snapshot if the tables contain entries that neither the log nor a snapshot has.
+    /// snapshot if the tables contain entries that neither the log nor a snapshot has. `flush`
+    /// selects who syncs the log's writes to disk.
     ///
     /// Fails if the directory is in use, inaccessible, corrupt or from a newer build. Entries that
     /// are missing between the stores count as corruption.

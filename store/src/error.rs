@@ -38,7 +38,7 @@ pub enum StoreError {
     /// served, voted on or replicated any more.
     #[error("{what} is corrupt: {cause}")]
     Corrupt {
-        /// A description of the corrupt data, including its index or key.
+        /// A description of the corrupt data, including its log index or row key.
         what: String,
         /// A description of the defect.
         cause: String,
@@ -269,8 +269,9 @@ mod tests {
 
     #[test]
     fn writing_to_a_full_device_gives_a_full_error() {
-        let refused =
-            RocksEngine.append_file(Path::new("/dev/full"), b"x").expect_err("it takes nothing");
+        let refused = RocksEngine
+            .append_file(Path::new("/dev/full"), b"x")
+            .expect_err("/dev/full rejects every write");
         assert!(matches!(refused, StoreError::Full { .. }), "{refused}");
     }
 }

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-/// The usage of a fairly shared limit: the number of slots taken, in total and by each owner of
-/// type `K`. Slots without an owner count only towards the total.
+/// The usage of a limited number of slots that several owners of type `K` share fairly: an owner
+/// gets another slot only while it holds fewer than are free. Slots without an owner count only
+/// towards the total.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FairLimit<K> {
     taken: u32,
@@ -74,6 +75,9 @@ impl<K: Ord + Clone> FairLimit<K> {
 mod tests {
     use super::*;
 
+    /// Shares 60 slots among several owners. Each may take about half of the slots that the others
+    /// have left. `fill` takes slots for one owner until it is refused, and returns how many it
+    /// got.
     #[test]
     fn a_greedy_client_leaves_slots_for_the_others() {
         let mut shares = FairLimit::default();
@@ -90,6 +94,8 @@ mod tests {
         assert_eq!(fill(None), 7, "a request without an owner is not held back");
         assert_eq!(shares.check(Some(&"d"), 60), Err(FairLimitError::AllTaken));
 
+        // After releasing one slot, `a` still holds 29, which is above its share. A newcomer may
+        // take the free slot.
         shares.release(Some(&"a"));
         assert_eq!(
             (shares.check(Some(&"a"), 60), shares.check(Some(&"d"), 60)),
@@ -102,7 +108,7 @@ mod tests {
         assert_eq!(
             (shares.taken(), shares.by_owner.len()),
             (30, 2),
-            "who has nothing is not remembered"
+            "an owner without slots is forgotten"
         );
     }
 }

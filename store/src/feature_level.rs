@@ -7,7 +7,8 @@ use crate::table::meta;
 use saltern_wire::feature_level::{LEVEL, LEVEL_NOT_BOOTSTRAPPED, NewerVersionError};
 use std::sync::Arc;
 
-/// Returns the feature level that is stored in `kv`.
+/// Returns the cluster's feature level (the version of the commands and formats in use) from the
+/// tables in `kv`.
 ///
 /// Fails with `Newer` if this build does not support the level, and fails if the stored value is
 /// unreadable.
@@ -19,8 +20,9 @@ pub(crate) fn read(kv: &Arc<dyn Kv>) -> Result<u32, StoreError> {
     Ok(level)
 }
 
-/// Fails with `Newer` if `level` is higher than this build supports. `what` names the data that has
-/// this level, for the error message.
+/// Fails with `Newer` if the feature level `level` (a version of the commands and formats) is
+/// higher than this build supports. `what` names the data that has this level, for the error
+/// message.
 pub(crate) fn require_known(what: &str, level: u32) -> Result<(), StoreError> {
     if level > LEVEL { Err(NewerVersionError::level(what, level).into()) } else { Ok(()) }
 }

@@ -35,7 +35,8 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
     Ok(body)
 }
 
-/// Verifies a record like [`open`], but returns a store error that names the record as `what`.
+/// Verifies the version and checksum in the header of a stored record, and returns its body. `what`
+/// names the record in errors.
 ///
 /// Fails with `Newer` if the record is intact but has a newer format version, and with `Corrupt`
 /// otherwise.
@@ -84,7 +85,7 @@ mod tests {
         corrupted[6] ^= 1;
         assert!(
             matches!(open_named("log entry 7", &corrupted), Err(StoreError::Corrupt { .. })),
-            "a bit is flipped as well"
+            "a newer record with a flipped bit is corrupt"
         );
     }
 

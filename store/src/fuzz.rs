@@ -15,7 +15,7 @@ use saltern_wire::codec::Encoded;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-/// The number of rows from each table that seed the corpus.
+/// The number of rows from each table that seed the fuzz corpus.
 const ROWS_PER_TABLE: usize = 2;
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -89,6 +89,8 @@ fn split_row(input: &[u8]) -> Option<(Table, &[u8], &[u8])> {
     Some((*Table::OF_STATE.get(usize::from(table_index))?, key, row))
 }
 
+/// Fuzzes the decoders of the replicated state's rows. An input encodes a table, a key and a row.
+/// The seeds come from a stored checkpoint (the fixture), and `keep!` offers them to the corpus.
 #[test]
 fn fuzz_state_row() {
     let disk = MemoryEngine::new();
@@ -123,6 +125,11 @@ fn fuzz_state_row() {
     });
 }
 
+/// Fuzzes the decoder of the durable mark, the file that records how far the Raft log was synced.
+/// The file has slots of a fixed size, each with a checksum, a length and a record.
+///
+/// `seal` adds the checksum and `open` verifies it. The fuzz target returns whether the input was
+/// accepted.
 #[test]
 fn fuzz_durable_mark() {
     let row = |generation| MarkRow {
@@ -144,6 +151,7 @@ fn fuzz_durable_mark() {
         // Now put the input into a slot with a valid checksum. First its own first two bytes serve
         // as the length, and then the correct length is put in front.
         let open_as_slot = |mut body: Vec<u8>| {
+            // The 5 bytes are the version and checksum that `frame::seal` puts in front.
             body.resize(SLOT_BYTES - 5, 0);
             MarkRow::open(&frame::seal(&body))
         };
@@ -162,6 +170,9 @@ fn fuzz_durable_mark() {
     });
 }
 
+/// Fuzzes the decoder of a snapshot's manifest, which lists its files and its position in the Raft
+/// log. `frame::seal` adds a valid checksum. Results are dropped where decoding only must not
+/// panic.
 #[test]
 fn fuzz_snapshot_manifest() {
     let file = |name: &str| FileEntry { name: name.into(), len: 4096, digest: [7; 32] };

@@ -59,7 +59,8 @@ pub(crate) struct OpenJob {
     /// command could not finish it. It is `None` if no work is deferred.
     pub(crate) deferred_at: Option<LogicalTime>,
     pub(crate) batch: Option<Box<BatchProgress>>,
-    /// The scope that the job deploys, or `None` if the job is not a deployment.
+    /// The name of the deployment scope, within which a newer deployment supersedes this job. It is
+    /// `None` if the job is not a deployment.
     pub(crate) scope: Option<String>,
 }
 
@@ -69,10 +70,11 @@ pub(crate) struct BatchProgress {
     pub(crate) policy: BatchPolicy,
     /// The number of slots, which is the number of minions that may have the job at the same time.
     pub(crate) size: u64,
-    /// The deadline for accepting the job, for each minion that was offered a slot, by ordinal.
+    /// The deadline for accepting the job, for each minion that was offered a slot in the batch.
+    /// The map's keys are ordinals (dense minion numbers).
     pub(crate) slot_deadlines: BTreeMap<u32, LogicalTime>,
-    /// The time until which a finished minion's slot stays unused because of `batch_wait`, by
-    /// ordinal.
+    /// The time until which a finished minion's slot in the batch stays unused because of
+    /// `batch_wait`. The map's keys are ordinals (dense minion numbers).
     pub(crate) cooldowns: BTreeMap<u32, LogicalTime>,
 }
 
@@ -87,8 +89,8 @@ impl BatchProgress {
         }
     }
 
-    /// Returns the deadline for accepting the job for a minion that is offered a slot at `time`.
-    /// The deadline is never later than `expires`, the job's expiry.
+    /// Returns the deadline for accepting the job, for a minion that is offered a slot in the batch
+    /// at `time`. The deadline is never later than `expires`, the job's expiry.
     pub(crate) fn slot_deadline(&self, time: LogicalTime, expires: LogicalTime) -> LogicalTime {
         time.plus(Duration::from_millis(self.policy.slot_timeout_ms)).min(expires)
     }
@@ -104,8 +106,8 @@ impl OpenJob {
             .collect()
     }
 
-    /// Returns whether the job still expects a return from the minion `ordinal`. This includes a
-    /// minion that is queued for a slot.
+    /// Returns whether the job still expects a return from the minion with the number `ordinal`.
+    /// This includes a minion that is queued and may not run the job yet.
     pub(crate) fn expects_return_from(&self, ordinal: Ordinal) -> bool {
         [&self.waiting, &self.accepted, &self.queued]
             .iter()
@@ -140,7 +142,7 @@ impl OpenJob {
 pub(crate) struct Index {
     /// The index of the last applied log entry.
     pub(crate) applied: u64,
-    /// The cluster's feature level.
+    /// The cluster's feature level, which decides which commands and formats may be used.
     pub(crate) level: u32,
     /// A running hash of all changes that the applied entries have made.
     pub(crate) chain: Chain,
@@ -157,12 +159,12 @@ pub(crate) struct Index {
     /// The total size in bytes of the stored orphans, which are returns for jobs that the cluster
     /// does not know.
     pub(crate) orphans_bytes: u64,
-    /// The size in bytes of each minion's orphaned returns.
+    /// The size in bytes of each minion's stored returns for jobs that the cluster does not know.
     pub(crate) orphans_bytes_by: BTreeMap<Ordinal, u64>,
     pub(crate) newest_job: Option<JobId>,
     /// All minion keys except the denied ones.
     pub(crate) keys: BTreeMap<MinionId, KeyRecord>,
-    /// The number of pending keys, by the network address from which they were submitted.
+    /// The number of pending minion keys, by the network address from which they were submitted.
     pub(crate) pending: FairLimit<String>,
     /// The minion id of every ordinal (dense minion number) that was ever assigned.
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
@@ -175,8 +177,8 @@ pub(crate) struct Index {
     pub(crate) open_jobs_by_token: FairLimit<TokenId>,
     /// The API tokens.
     pub(crate) access: BTreeMap<TokenId, ApiTokenRow>,
-    /// A lower bound on the earliest timer of each kind, which speeds up searches of the timeline
-    /// table.
+    /// For each kind of timer, a time before which no timer is stored. Searches for due timers
+    /// start there.
     pub(crate) horizons: Horizons,
     /// The positions at which the audit log begins and ends.
     pub(crate) audit: AuditHead,
@@ -185,7 +187,8 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// Builds the index from the tables in `kv`.
+    /// Builds the in-memory copy of the frequently used data from the tables in `kv`. The feature
+    /// level is the version of the replicated state's format and rules.
     ///
     /// Fails if a row is unreadable or corrupt. Fails with `Newer`, before reading any other row,
     /// if this build does not support the tables' feature level.
@@ -238,8 +241,8 @@ impl Index {
         Ok(index)
     }
 
-    /// Restores the parts of the open jobs that only the timeline table stores: slot cooldowns and
-    /// deferred work.
+    /// Restores the parts of the open jobs that are stored only as timers: the end of each
+    /// `batch_wait` pause, and work that was deferred to the next tick.
     fn load_job_timers(&mut self, kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
         for (time, subject) in timeline::all(kv, TimerKind::SlotCooldown)? {
             let (jid, ordinal) = job::parse_slot_subject(&subject)?;
@@ -263,14 +266,14 @@ impl Index {
         rows.flat_map(|row| &row.revisions).map(|revision| revision.commit)
     }
 
-    /// Adds an open job, and counts it against the token that opened it.
+    /// Adds an open job, and counts it against the API token that opened it.
     pub(crate) fn put_open(&mut self, jid: JobId, open: OpenJob) {
         self.open_jobs_by_token.take(open.token.as_ref());
         self.open.insert(jid, open);
     }
 
-    /// Removes a finished job, and stops counting it against its token. Returns `None` if the job
-    /// was not open.
+    /// Removes a finished job, and stops counting it against the API token that opened it. Returns
+    /// `None` if the job was not open.
     pub(crate) fn remove_open(&mut self, jid: JobId) -> Option<OpenJob> {
         let open = self.open.remove(&jid)?;
         self.open_jobs_by_token.release(open.token.as_ref());
@@ -305,10 +308,15 @@ impl Index {
 }
 
 /// Rebuilds the in-memory state of the open job `jid` from its record and its minions' progress
-/// rows. Fails if the record is missing or a row is corrupt.
+/// rows.
+///
+/// A minion is `queued` until the job is released to it, `waiting` until it accepts the job, and
+/// `accepted` until it returns. A batched job gives each released minion a slot with a deadline.
+///
+/// Fails if the record is missing or a row is corrupt.
 fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
-    let absent = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
-    let row = job::get(kv, jid)?.ok_or_else(absent)?;
+    let missing_record = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
+    let row = job::get(kv, jid)?.ok_or_else(missing_record)?;
     let spec = row
         .job
         .decode_unverified()
@@ -355,6 +363,8 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             Progress::Held => {
                 return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held"));
             }
+
+            // These minions are finished without a return, so they belong to no set.
             Progress::Expired
             | Progress::Unreachable
             | Progress::Cancelled

@@ -33,19 +33,22 @@ use saltern_wire::fault_point;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The name of the durable mark's file in the data directory.
+/// The name of the durable mark, the file in the data directory that records how far the Raft log
+/// was synced.
 pub const FILE: &str = "mark";
-/// The size of a slot, in bytes. It is one page, so that two slots never share a page.
+/// The size of a slot, one of the two copies of the record in the mark file, in bytes. It is one
+/// page, so that two slots never share a page.
 pub(crate) const SLOT_BYTES: usize = 4096;
-/// The number of slots in the mark file.
+/// The number of copies of the record in the mark file. They are overwritten in turn, so that one
+/// always survives a power loss.
 const SLOTS: usize = 2;
-/// The size of the mark file, in bytes.
+/// The size in bytes of the mark file, which records how far the Raft log was synced.
 pub(crate) const FILE_BYTES: usize = SLOT_BYTES * SLOTS;
-/// The number of bytes before the record in a slot: the header that [`frame::seal`] adds, and the
-/// record's 2-byte length.
+/// The number of bytes before the record in a slot of the mark file: the header that
+/// [`frame::seal`] adds, and the record's 2-byte length.
 const HEADER_BYTES: usize = 5 + 2;
 /// The maximum size of an encoded vote or committed position, in bytes. Raft's values have about 50
-/// bytes. Two values of this size fit into a slot with the rest of the record.
+/// bytes. Two values of this size fit into one page of the mark file, with the rest of the record.
 pub(crate) const VALUE_BYTES_MAX: usize = 1024;
 
 /// The position that the log had reached after one synced group of writes.
@@ -76,10 +79,11 @@ impl MarkRow {
         *self == Self::default()
     }
 
-    /// Checks the log's actual position, `log`, against this record from the durable mark.
+    /// Checks the Raft log's actual position, `log`, against this record of how far the log is
+    /// known to have been synced.
     ///
-    /// Fails with `Corrupt` if the log has an older generation, or if it has the same generation
-    /// but a different vote, last entry or purge position.
+    /// Fails with `Corrupt` if the log has fewer synced groups of writes (a lower `generation`), or
+    /// as many but a different vote, last entry or purge position.
     pub(crate) fn check(&self, log: &Self) -> Result<(), StoreError> {
         let corrupt = |cause: String| Err(StoreError::corrupt("the log", cause));
         if log.generation < self.generation {
@@ -109,8 +113,8 @@ impl MarkRow {
         Ok(())
     }
 
-    /// Encodes this record as one checksummed slot, padded with zeros. Fails if the record does not
-    /// fit.
+    /// Encodes this record as one slot (a checksummed page) of the mark file, padded with zeros.
+    /// Fails if the record does not fit.
     pub(crate) fn seal(&self) -> Result<Vec<u8>, String> {
         let record = saltern_wire::encode(self);
         let len = u16::try_from(record.len())
@@ -127,8 +131,8 @@ impl MarkRow {
         Ok(frame::seal(&body))
     }
 
-    /// Decodes a slot that [`MarkRow::seal`] wrote. Fails with a description if the slot is
-    /// damaged.
+    /// Decodes one slot (a checksummed page) of the mark file, as [`MarkRow::seal`] wrote it. Fails
+    /// with a description if the slot is damaged.
     pub(crate) fn open(slot: &[u8]) -> Result<Self, String> {
         if slot.len() != SLOT_BYTES {
             return Err(format!("it has {} bytes, a slot has {SLOT_BYTES}", slot.len()));
@@ -147,13 +151,15 @@ impl MarkRow {
 pub(crate) struct Mark {
     file: Box<dyn FixedFile>,
     path: PathBuf,
-    /// The slot that the next write overwrites. It is never the slot that was synced last.
+    /// The one of the file's two slots that the next write overwrites. It is never the slot that
+    /// was synced last.
     next_slot: usize,
     /// The number of records written since the last sync.
     unsynced: u32,
 }
 
-/// The decoded contents of a mark file.
+/// The decoded contents of the mark file, which records in two alternating slots how far the Raft
+/// log was synced.
 #[derive(Debug)]
 pub(crate) struct MarkContents {
     /// The newest record among the intact slots.
@@ -165,7 +171,8 @@ pub(crate) struct MarkContents {
     newest_slot: usize,
 }
 
-/// Decodes `bytes`, the contents of the mark file at `path`, and picks the newest intact slot.
+/// Decodes `bytes`, the contents of the mark file at `path`. The file records in two alternating
+/// slots how far the Raft log was synced, and the newer intact slot counts.
 ///
 /// Fails with `Corrupt` if the file has the wrong size or both slots are unreadable.
 pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreError> {
@@ -192,8 +199,8 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreErr
 }
 
 impl Mark {
-    /// Opens the mark file at `path`, and returns it with its contents. Returns `None` if the file
-    /// does not exist.
+    /// Opens the mark file at `path`, which records how far the Raft log was synced, and returns it
+    /// with its contents. Returns `None` if the file does not exist.
     ///
     /// Fails if the file is corrupt, or cannot be read or synced.
     pub(crate) fn open(
@@ -221,8 +228,8 @@ impl Mark {
         )))
     }
 
-    /// Durably creates the mark file of an empty log, and opens it. Fails if the file cannot be
-    /// written.
+    /// Durably creates and opens the mark file (the record of how far the log was synced) for an
+    /// empty log. Fails if the file cannot be written.
     pub(crate) fn create(engine: &dyn Engine, path: &Path) -> Result<Self, StoreError> {
         let slot = MarkRow::default().seal().map_err(|cause| write_error(path, cause))?;
         engine.replace_file(path, &[slot.as_slice(), &slot].concat())?;
@@ -232,8 +239,8 @@ impl Mark {
         }
     }
 
-    /// Writes `row` into the older slot. The record survives a process crash immediately, and a
-    /// power loss only after [`Mark::sync`].
+    /// Writes `row` into the one of the file's two slots that was not synced last. The record
+    /// survives a process crash immediately, and a power loss only after [`Mark::sync`].
     ///
     /// Fails if the record does not fit a slot or the write fails.
     pub(crate) fn write(&mut self, row: &MarkRow) -> Result<(), StoreError> {
@@ -245,8 +252,8 @@ impl Mark {
         Ok(())
     }
 
-    /// Flushes the newest record to disk, and switches later writes to the other slot. Does nothing
-    /// if no record was written since the last sync.
+    /// Flushes the newest record to disk, and switches later writes to the other of the file's two
+    /// slots. Does nothing if no record was written since the last sync.
     ///
     /// Fails if the file cannot be synced.
     pub(crate) fn sync(&mut self) -> Result<(), StoreError> {
@@ -264,7 +271,8 @@ impl Mark {
     }
 }
 
-/// Returns the corruption error for a non-empty log whose mark file at `path` is missing.
+/// Returns the corruption error for a non-empty log whose mark file at `path`, the record of how
+/// far it was synced, is missing.
 pub(crate) fn missing_error(path: &Path) -> StoreError {
     StoreError::corrupt(
         format!("the durable mark {}", path.display()),
@@ -342,15 +350,15 @@ mod tests {
             [a.seal().expect("it fits"), b.seal().expect("it fits")].concat()
         };
         for bytes in [file(&row(3), &row(4)), file(&row(4), &row(3))] {
-            let found = decode(path, &bytes).expect("sound");
-            assert_eq!((found.row, found.torn_slot), (row(4), None));
+            let contents = decode(path, &bytes).expect("both slots are intact");
+            assert_eq!((contents.row, contents.torn_slot), (row(4), None));
         }
 
         let mut bytes = file(&row(3), &row(4));
         bytes[SLOT_BYTES + 100] ^= 1;
-        let found = decode(path, &bytes).expect("one is sound");
+        let contents = decode(path, &bytes).expect("one slot is intact");
         assert_eq!(
-            (found.row, found.newest_slot, found.torn_slot.map(|torn| torn.0)),
+            (contents.row, contents.newest_slot, contents.torn_slot.map(|torn| torn.0)),
             (row(3), 0, Some(1))
         );
 

@@ -44,7 +44,7 @@ pub struct SealedValue {
     /// The number of the state secret (the cluster's encryption secret) that was current when the
     /// value was encrypted.
     pub epoch: u64,
-    /// The public key that identifies the key with which the value can be decrypted.
+    /// The public half of the key pair that the value was encrypted for.
     pub key: PublicKey,
     /// The ciphertext.
     #[serde(with = "serde_bytes")]

@@ -14,11 +14,12 @@ use saltern_wire::crypto::{Identity, Signature};
 use saltern_wire::master::MasterList;
 use serde::{Deserialize, Serialize};
 
-/// The context string that separates the signature on a drawn secret from all other signatures.
+/// The context string that separates the signature on a newly generated state secret (the key that
+/// encrypts sensitive replicated data) from all other signatures.
 const CONTEXT: &str = "saltern drawn state secret";
 
-/// A signed commitment to a new state secret that has been generated but is not active yet. It does
-/// not contain the secret.
+/// A signed announcement of a new state secret (the key that encrypts sensitive replicated data)
+/// that has been generated but is not active yet. It does not contain the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrawnSecret {
     /// The number that the new secret will have.
@@ -28,14 +29,17 @@ pub struct DrawnSecret {
     pub secret_check: Vec<u8>,
     /// The master that generated the secret.
     pub drawer: MasterId,
-    /// The drawer's signature over the epoch, the check, and the cluster id, generation and
-    /// version of the master list.
+    /// The generating master's signature over `epoch`, `secret_check`, and the cluster id,
+    /// generation and version of the master list.
     pub signature: Signature,
 }
 
 impl DrawnSecret {
-    /// Creates the commitment to a secret that the master `drawer` generated for the masters in
-    /// `master_list`. `identity` is the drawer's signing key.
+    /// Creates the signed announcement of the new state secret numbered `epoch`, which the master
+    /// `drawer` generated for the masters in `master_list`.
+    ///
+    /// `secret_check` is a ciphertext that only the new secret decrypts. `identity` is that
+    /// master's signing key.
     pub fn new(
         epoch: u64,
         secret_check: Vec<u8>,
@@ -56,8 +60,9 @@ impl DrawnSecret {
     }
 }
 
-/// Returns the bytes that the drawing master signs. They bind the secret's epoch and check to one
-/// version of the master list.
+/// Returns the bytes that a master signs to announce a new state secret. They bind the secret's
+/// number (`epoch`) and a ciphertext that only it decrypts (`secret_check`) to one version of the
+/// master list.
 fn statement(epoch: u64, secret_check: &[u8], master_list: &MasterList) -> Vec<u8> {
     let numbers = [master_list.generation, master_list.version, epoch].map(u64::to_be_bytes);
     [master_list.cluster.as_bytes().as_slice(), numbers.as_flattened(), secret_check].concat()

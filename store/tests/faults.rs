@@ -1,4 +1,5 @@
-//! Tests of what the store leaves behind when a write fails at each of its fault points.
+//! Tests of what the store leaves behind when a write fails at each of its fault points (named
+//! places in the code where a test can inject an error).
 //!
 //! This is a separate test binary, because armed faults apply to the whole process and would
 //! disturb other tests.
@@ -24,8 +25,11 @@ use world::{TestReplica, TestStorage, digest};
 /// A lock that lets only one test run at a time, because armed faults apply to the whole process.
 static TEST_LOCK: Mutex<()> = Mutex::new(());
 
-/// Arms only the faults in `spec`, and returns a guard that keeps other tests from running.
-/// `point=error@2` fails the second call of `point`.
+/// Activates only the injected faults in `spec`, and returns a guard that keeps other tests from
+/// running.
+///
+/// For example, `log.sync.before=error@2` injects an error the second time that the code reaches
+/// the place named `log.sync.before`.
 fn arm_faults(spec: &str) -> MutexGuard<'static, ()> {
     let guard = TEST_LOCK.lock();
     fault::clear();
@@ -112,6 +116,7 @@ fn an_install_that_fails_leaves_the_old_state_and_can_be_repeated() {
 #[test]
 fn a_failed_mark_write_stops_the_log() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
+        // Inject an error into the second write of the mark.
         let _guard = arm_faults("mark.write.before=error@2");
         let storage = TestStorage::rocks();
         let health = StoreHealth::new();
@@ -121,9 +126,9 @@ fn a_failed_mark_write_stops_the_log() {
 
         // Writing the mark fails after the second append has been acknowledged.
         append(&log, vec![entry(1)]).unwrap();
-        append(&log, vec![entry(2)]).expect("a group is answered before it is marked");
-        append(&log, vec![entry(3)]).expect_err("the next group is refused");
-        let failure = health.write_failure().expect("it is noted");
+        append(&log, vec![entry(2)]).expect("the append succeeds before the mark is written");
+        append(&log, vec![entry(3)]).expect_err("the next append is refused");
+        let failure = health.write_failure().expect("the write failure is recorded");
         assert!(failure.contains("mark.write.before"), "{failure}");
         assert_eq!(health.corruption(), None, "a write that failed is no corruption");
 
@@ -132,7 +137,7 @@ fn a_failed_mark_write_stops_the_log() {
             b"vote".to_vec(),
             Box::new(move |result| sender.send(result.is_err()).unwrap()),
         );
-        assert!(refused.recv().unwrap(), "no vote");
+        assert!(refused.recv().unwrap(), "saving a vote must fail");
 
         // The acknowledged entries are still there after a restart.
         drop(log);
@@ -143,11 +148,13 @@ fn a_failed_mark_write_stops_the_log() {
             StoreHealth::new(),
         )
         .unwrap();
-        let found = reopened.read(.., None).unwrap();
-        assert!(found.len() >= 2, "what was acknowledged is there: {found:?}");
+        let stored_entries = reopened.read(.., None).unwrap();
+        assert!(stored_entries.len() >= 2, "what was acknowledged is there: {stored_entries:?}");
     }
 }
 
+/// Injects an error into the log's second write or second sync (`error@2`). That append and the
+/// next must fail, and the entries acknowledged earlier must survive reopening.
 #[test]
 fn a_failed_write_stops_the_flush_thread_and_fails_later_appends() {
     for point in ["log.append.before", "log.sync.before"] {
@@ -175,7 +182,7 @@ fn a_failed_write_stops_the_flush_thread_and_fails_later_appends() {
             StoreHealth::new(),
         )
         .unwrap();
-        let found = log.read(.., None).unwrap();
-        assert_eq!(found[..3], entries(1..=3), "{point}");
+        let stored_entries = log.read(.., None).unwrap();
+        assert_eq!(stored_entries[..3], entries(1..=3), "{point}");
     }
 }

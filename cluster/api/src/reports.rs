@@ -14,17 +14,18 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The name of the subdirectory of the data directory that holds the drill reports.
+/// The name of the subdirectory of the data directory that holds the reports of fault-injection
+/// drills.
 const DIR: &str = "drills";
 
-/// The maximum number of drill reports to retain, enough for two years of weekly drills. The oldest
-/// are removed first.
+/// The maximum number of reports of fault-injection drills to retain, enough for two years of
+/// weekly drills. The oldest are removed first.
 const REPORTS_MAX: usize = 100;
 
-/// The file name suffix of drill reports.
+/// The file name suffix of the reports of fault-injection drills.
 const SUFFIX: &str = ".json";
 
-/// The drill reports on one master's disk. All methods do blocking I/O.
+/// The reports of fault-injection drills on one master's disk. All methods do blocking I/O.
 #[derive(Clone)]
 pub struct DrillReports {
     disk: Arc<dyn Disk>,
@@ -110,7 +111,7 @@ mod tests {
         for at in 0..REPORTS_MAX + 5 {
             reports
                 .save(&name(at), &json!({ "scenario": "leader", "verdict": "pass", "at": at }))
-                .expect("kept");
+                .expect("the report is stored");
         }
 
         // A stray file is ignored, and a corrupt report is listed without details.
@@ -125,7 +126,7 @@ mod tests {
             (&list[1].name, list[1].verdict.as_deref()),
             (&name(REPORTS_MAX + 4), Some("pass"))
         );
-        assert_eq!(reports.read(&name(4)).expect("read"), None, "the oldest went");
-        assert_eq!(reports.read(&name(5)).expect("read").expect("kept")["at"], 5);
+        assert_eq!(reports.read(&name(4)).expect("read"), None, "the oldest reports were removed");
+        assert_eq!(reports.read(&name(5)).expect("read").expect("the report is stored")["at"], 5);
     }
 }

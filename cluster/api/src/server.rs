@@ -13,11 +13,13 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-/// The interval for collecting the violations that the ZMTP proxy has recorded.
+/// The interval for collecting the protocol and limit violations that the ZMTP proxy, which guards
+/// the ZeroMQ ports, has recorded.
 const VIOLATIONS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the tasks that serve the API and the web UI on both listeners, until `node` stops.
-/// `browser_certificate` is the TLS certificate that is presented to browsers.
+/// `congestion` is the TCP congestion control to use, and `browser_certificate` is the TLS
+/// certificate that is presented to browsers.
 ///
 /// Fails if no TLS configuration can be built from the master's credentials.
 pub fn serve(

@@ -69,17 +69,18 @@ pub struct Config {
     /// The Raft timing from this configuration. A master uses it until it learns the cluster's
     /// timing.
     pub timing: Timing,
-    /// Whether the configuration sets the Raft timing explicitly. If so, this master uses that
-    /// timing regardless of the cluster's profile.
+    /// Whether the configuration sets the Raft timing explicitly. If so, this master ignores the
+    /// cluster's timing profile (`lan`, `metro` or `geo`).
     pub has_explicit_timing: bool,
     /// The number of log entries between two snapshots.
     pub snapshot_entries: u64,
-    /// The number of log entries that are retained before a snapshot, so that a master that was
-    /// briefly offline can catch up without the snapshot.
+    /// The number of Raft log entries that are retained although a snapshot covers them, so that a
+    /// master that was briefly offline can catch up without the snapshot.
     pub log_keep_entries: u64,
     /// The size of new log entries, in MiB, that triggers a snapshot regardless of their number.
     pub log_compact_mib: u64,
-    /// The maximum size of the log entries that are retained before a snapshot, in MiB.
+    /// The maximum size of the Raft log entries that are retained although a snapshot covers them,
+    /// in MiB.
     pub log_keep_mib: u64,
     /// The space to keep free on the disk of the data directory, in MiB. `None` reserves a share of
     /// the disk. See `saltern_consensus::space`.
@@ -102,7 +103,7 @@ pub struct Config {
     pub sources: SourcesConfig,
     /// The initial values of the replicated settings, which `init` writes into a new cluster.
     pub seeds: Settings,
-    /// The cluster settings that this configuration sets.
+    /// The cluster-wide settings that this master's configuration sets explicitly, by name.
     pub configured_settings: ConfiguredSettings,
     /// The settings for rendering pillar.
     pub pillar: pillar::PillarConfig,
@@ -130,7 +131,8 @@ pub struct BackupPlan {
 }
 
 impl Config {
-    /// Reads the keys from files, `environment` and `flags`, and builds the configuration.
+    /// Reads the configuration keys from files, `environment` and `flags`, and builds the
+    /// configuration.
     ///
     /// `environment` holds all variables of the process, and `hostname` is the machine's name.
     /// Fails if a key is unknown or invalid, or if keys contradict each other.

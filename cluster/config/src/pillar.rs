@@ -34,8 +34,8 @@ pub struct PillarConfig {
     pub worker: WorkerConfig,
     /// The settings for calling stock Salt.
     pub bridge: BridgeConfig,
-    /// The Vault server for `ext_pillar`. It is not part of the digest, because each master may use
-    /// its own nearby server.
+    /// The Vault server for `ext_pillar`. It is left out of the digest with which masters compare
+    /// their pillar settings, because each master may use its own nearby server.
     #[serde(skip)]
     pub vault: Option<Vault>,
     /// The directory with the keys for gpg and sops.
@@ -69,8 +69,9 @@ pub struct BridgeConfig {
     pub enabled: bool,
     /// The `master_tops` modules with their arguments.
     pub tops: Map,
-    /// The `salt_options` and `extension_modules`, which only Python sees. They are not part of the
-    /// digest, because each master may have its own paths and passwords.
+    /// The `salt_options` and `extension_modules`, which only Python sees. They are left out of the
+    /// digest with which masters compare their pillar settings, because each master may have its
+    /// own paths and passwords.
     #[serde(skip)]
     pub options: Map,
     /// The Python that has stock Salt. If `None`, the bridge looks for one.

@@ -14,8 +14,8 @@ fn load(yaml: &str) -> Result<Config, ConfigError> {
     Config::from_keys(keys, "M1.Example.org")
 }
 
-/// Asserts that `yaml` is refused with exit code 78 and a one-line message, and returns that
-/// message.
+/// Asserts that `yaml` is refused with exit code 78 (`EX_CONFIG`) and a one-line message, and
+/// returns that message.
 fn refused(yaml: &str) -> String {
     let error = load(yaml).expect_err(yaml);
     assert_eq!(error.exit_code(), 78, "{yaml}");
@@ -54,7 +54,7 @@ fn salt_keys_have_the_same_meaning_as_in_salt() {
                 connections_per_address_max: 5000\n\
                 minions_max: 9000\n";
 
-    let config = load(yaml).expect("good");
+    let config = load(yaml).expect("a valid configuration");
 
     assert_eq!(config.endpoints().fanout.to_string(), "127.0.0.1:5505");
     assert_eq!((config.seeds.keep_jobs_seconds, config.seeds.auto_accept), (60, true));
@@ -81,11 +81,14 @@ fn backups_are_scheduled_only_if_backup_dir_is_set() {
     let plan = |dir: &str, seconds, keep| {
         Some(BackupPlan { dir: dir.into(), every: Duration::from_secs(seconds), keep })
     };
-    assert_eq!(load("id: m1\n").expect("good").backup, None);
-    assert_eq!(load("id: m1\nbackup_dir: /b\n").expect("good").backup, plan("/b", 3600, 24));
+    assert_eq!(load("id: m1\n").expect("a valid configuration").backup, None);
+    assert_eq!(
+        load("id: m1\nbackup_dir: /b\n").expect("a valid configuration").backup,
+        plan("/b", 3600, 24)
+    );
 
     let yaml = "id: m1\nbackup_dir: /b\nbackup_every_seconds: 60\nbackup_keep: 3\n";
-    assert_eq!(load(yaml).expect("good").backup, plan("/b", 60, 3));
+    assert_eq!(load(yaml).expect("a valid configuration").backup, plan("/b", 60, 3));
 
     for (yaml, expected) in [
         ("id: m1\nbackup_keep: 3\n", "without `backup_dir`"),
@@ -100,15 +103,19 @@ fn backups_are_scheduled_only_if_backup_dir_is_set() {
 #[test]
 fn mesh_advertise_overrides_only_the_mesh_address() {
     let mesh = |lines: &str| {
-        load(&format!("id: m1\nadvertise: m1.net\n{lines}")).expect("good").endpoints().mesh
+        load(&format!("id: m1\nadvertise: m1.net\n{lines}"))
+            .expect("a valid configuration")
+            .endpoints()
+            .mesh
     };
     assert_eq!(mesh("mesh_port: 5510\n").to_string(), "m1.net:5510");
     assert_eq!(mesh("mesh_advertise: relay.net\nmesh_port: 5510\n").to_string(), "relay.net:5510");
     assert_eq!(mesh("mesh_advertise: 10.0.0.9:6510\n").to_string(), "10.0.0.9:6510");
     assert_eq!(mesh("mesh_advertise: 'fd00::9'\n").to_string(), "[fd00::9]:4510");
 
-    let config = load("id: m1\nadvertise: m1.net\nmesh_advertise: relay.net\n").expect("good");
-    assert_eq!(config.endpoints().api.to_string(), "m1.net:4511", "the rest is where it was");
+    let config = load("id: m1\nadvertise: m1.net\nmesh_advertise: relay.net\n")
+        .expect("a valid configuration");
+    assert_eq!(config.endpoints().api.to_string(), "m1.net:4511", "the API address is unchanged");
 }
 
 #[test]
@@ -165,7 +172,7 @@ fn precedence_is_flags_then_environment_then_drop_ins_then_file() {
     // Set overlapping keys in the main file, two drop-ins, the environment and the flags.
     fs::write(&config, "id: file\nregion: file\nzone: file\npublish_port: 1001\n")
         .expect("written");
-    fs::create_dir(dir.path().join("master.d")).expect("made");
+    fs::create_dir(dir.path().join("master.d")).expect("created");
     fs::write(dir.path().join("master.d/20-b.yaml"), "id: b\nregion: b\n").expect("written");
     fs::write(dir.path().join("master.d/10-a.yaml"), "id: a\nregion: a\nzone: a\n")
         .expect("written");
@@ -182,7 +189,7 @@ fn precedence_is_flags_then_environment_then_drop_ins_then_file() {
         ..Flags::default()
     };
 
-    let config = Config::load(&flags, environment, "host").expect("good");
+    let config = Config::load(&flags, environment, "host").expect("a valid configuration");
 
     assert_eq!(
         (config.id.as_str(), config.region.as_str(), config.zone.as_str()),
@@ -193,7 +200,7 @@ fn precedence_is_flags_then_environment_then_drop_ins_then_file() {
 
 #[test]
 fn errors_name_the_file_variable_or_flag_at_fault() {
-    // A missing file.
+    // A missing file is a configuration error, with exit code 78 (`EX_CONFIG`).
     let absent = Flags { config: Some("/nowhere/master.yaml".into()), ..Flags::default() };
     let error = Config::load(&absent, [], "host").expect_err("no such file");
     assert!(error.to_string().starts_with("/nowhere/master.yaml: "), "{error}");
@@ -218,7 +225,7 @@ fn errors_name_the_file_variable_or_flag_at_fault() {
     assert!(error.to_string().contains("many"), "{error}");
     assert_eq!(error.exit_code(), 78);
 
-    // An invalid flag is a usage error.
+    // An invalid flag is a usage error, with exit code 64 (`EX_USAGE`).
     let flags = Flags { mesh_port: Some("99999".into()), ..empty_file.clone() };
     let error = Config::load(&flags, [], "host").expect_err("no port");
     assert_eq!(error.to_string(), "--mesh-port: 99999 is not a port: use 1 to 65535");
@@ -249,7 +256,7 @@ fn all_unsupported_salt_keys_are_reported_with_advice() {
         Path::new("master.yaml"),
         "worker_threads: 8\nid: m1\npublisher_acl: {}\n",
     );
-    let text = read.expect_err("Salt's").to_string();
+    let text = read.expect_err("unsupported Salt keys are refused").to_string();
     let expect = [
         "master.yaml:1: `worker_threads` is a key of Salt",
         "master.yaml:3: `publisher_acl`",

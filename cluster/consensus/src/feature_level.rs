@@ -10,8 +10,8 @@ use crate::handle::{Consensus, ProposeRequest, RaftMember};
 use saltern_store::command::Command;
 use std::time::Duration;
 
-/// The interval between two checks of the members' levels. This is ample, since an upgrade takes
-/// minutes.
+/// The interval between two checks of which feature levels the masters' builds support. This is
+/// ample, since an upgrade takes minutes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the background task that raises the cluster's feature level once all members support a
@@ -76,8 +76,12 @@ mod tests {
         }
     }
 
+    /// Checks the highest feature level that the cluster may use. A feature level numbers the
+    /// features that a master's version supports. `None` stands for a master that does not respond.
     #[test]
     fn the_common_level_needs_every_voter_and_every_responding_learner() {
+        // Computes the common level of the given voters and one learner. The arguments of `member`
+        // are the id, whether it votes, and its level.
         let level_of = |voters: &[Option<u32>], learner: Option<u32>| {
             let mut members: Vec<_> =
                 (1..).zip(voters).map(|(id, level)| member(id, true, *level)).collect();
@@ -94,12 +98,12 @@ mod tests {
         assert_eq!(
             level_of(&[Some(2), None, Some(2)], Some(2)),
             None,
-            "one is away: it may come back with the old version"
+            "an offline voter may return with the old version"
         );
         assert_eq!(
             level_of(&[Some(3), Some(3), Some(3)], Some(2)),
             Some(2),
-            "a learner would stop"
+            "a responding learner holds the level back"
         );
         assert_eq!(
             level_of(&[Some(3), Some(3), Some(3)], None),

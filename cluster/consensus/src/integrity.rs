@@ -21,10 +21,11 @@ use saltern_wire::MasterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The interval between two comparisons. Probes deliver new hashes about as often.
+/// The interval between two comparisons of this master's table hashes with its peers'. The peers
+/// report new hashes about as often.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
-/// The result of comparing this master's state hashes with those of its peers.
+/// The result of comparing the hashes of this master's replicated tables with those of its peers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HashComparison {
     /// No peer differs, or the majority is on this master's side.
@@ -45,7 +46,8 @@ pub enum HashComparison {
     },
 }
 
-/// Runs the background task that periodically compares this master's state hashes with its peers'.
+/// Runs the background task that periodically compares the hashes of this master's replicated
+/// tables with its peers'.
 ///
 /// If a majority disagrees with this master, marks the tables as corrupt and returns. A
 /// disagreement without a majority is logged and recorded once for each log entry.
@@ -54,9 +56,10 @@ pub async fn run_hash_comparison(consensus: Consensus) {
     loop {
         consensus.next_period(COMPARE_EVERY).await;
         let voters = consensus.group().leader_state().voters;
-        let own_checks = consensus.tables().hash_samples();
+        let own_samples = consensus.tables().hash_samples();
 
-        match compare_hashes(consensus.id(), &own_checks, &consensus.peer_state_hashes(), &voters) {
+        match compare_hashes(consensus.id(), &own_samples, &consensus.peer_state_hashes(), &voters)
+        {
             HashComparison::Agrees => {}
             HashComparison::Outvoted { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
@@ -80,35 +83,37 @@ pub async fn run_hash_comparison(consensus: Consensus) {
                 );
                 consensus.record_hash_split(index);
             }
+
+            // This split has been logged already.
             HashComparison::Split { .. } => {}
         }
     }
 }
 
-/// Compares the state hashes `own_checks` of master `own_id` with the hashes that the other masters
-/// reported. Only the hashes of `voters` count.
+/// Compares the state hashes `own_samples` of master `own_id` with the hashes that the other
+/// masters reported. Only the hashes of `voters` count.
 ///
 /// Returns `Outvoted` for the newest log entry at which a majority shares another hash. Otherwise
 /// returns `Split` for the newest entry with a disagreement that no majority resolves, or else
 /// `Agrees`.
 pub fn compare_hashes(
     own_id: MasterId,
-    own_checks: &[HashSample],
+    own_samples: &[HashSample],
     others: &BTreeMap<MasterId, Vec<HashSample>>,
     voters: &BTreeSet<MasterId>,
 ) -> HashComparison {
     let mut split = None;
-    for HashSample { index, hash } in own_checks.iter().rev() {
-        let hash_at_index = |checks: &Vec<HashSample>| {
-            checks.iter().find(|check| check.index == *index).map(|check| check.hash)
+    for HashSample { index, hash } in own_samples.iter().rev() {
+        let hash_at_index = |samples: &Vec<HashSample>| {
+            samples.iter().find(|sample| sample.index == *index).map(|sample| sample.hash)
         };
 
         // Group the voters that disagree at this entry by the hash that they have.
         let mut dissenters_by_hash: BTreeMap<u64, Vec<MasterId>> = BTreeMap::new();
-        for (master, checks) in
+        for (master, samples) in
             others.iter().filter(|(master, _)| voters.contains(master) && **master != own_id)
         {
-            if let Some(theirs) = hash_at_index(checks).filter(|theirs| theirs != hash) {
+            if let Some(theirs) = hash_at_index(samples).filter(|theirs| theirs != hash) {
                 dissenters_by_hash.entry(theirs).or_default().push(*master);
             }
         }
@@ -123,8 +128,8 @@ pub fn compare_hashes(
 
         // If a majority is on this master's side, the dissenters stop themselves. Otherwise the
         // disagreement is a split.
-        let agreeing = others.iter().filter(|(master, checks)| {
-            voters.contains(master) && hash_at_index(checks) == Some(*hash)
+        let agreeing = others.iter().filter(|(master, samples)| {
+            voters.contains(master) && hash_at_index(samples) == Some(*hash)
         });
         let agreeing_count = agreeing.count() + usize::from(voters.contains(&own_id));
         if !differing.is_empty() && agreeing_count <= voters.len() / 2 && split.is_none() {
@@ -169,7 +174,7 @@ mod tests {
         assert_eq!(
             compare_as_master_1(&[(9, 5)], &[&[(9, 5)], &[(9, 6)]], 3),
             HashComparison::Agrees,
-            "it is the third that stops"
+            "master 3 is the outlier"
         );
         assert_eq!(
             compare_as_master_1(&[(8, 1), (9, 6)], &[&[(7, 1), (9, 5)], &[(9, 5), (10, 2)]], 3),
@@ -179,7 +184,7 @@ mod tests {
         assert_eq!(
             compare_as_master_1(&[(9, 6), (10, 6)], &[&[(9, 5)], &[(9, 5)]], 3),
             outvoted,
-            "the newest is not everywhere yet"
+            "the peers have not reached entry 10 yet"
         );
     }
 
@@ -219,7 +224,7 @@ mod tests {
         let others = [(MasterId(2), checks(&[(9, 5)])), (MasterId(3), checks(&[(9, 5)]))]
             .into_iter()
             .collect();
-        let found = compare_hashes(
+        let comparison = compare_hashes(
             MasterId(1),
             &checks(&[(9, 6)]),
             &others,
@@ -227,7 +232,7 @@ mod tests {
         );
 
         assert_eq!(
-            found,
+            comparison,
             HashComparison::Outvoted { index: 9, majority: vec![MasterId(2), MasterId(3)] }
         );
         let without_own_hashes =

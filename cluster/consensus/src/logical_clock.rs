@@ -12,11 +12,12 @@ use saltern_wire::LogicalTime;
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// The divisor that limits a correction of the time estimate to one percent of the elapsed time.
+/// The divisor that limits a correction of this master's estimate of cluster time to one percent of
+/// the elapsed time.
 const SLEW_DIVISOR: u64 = 100;
 
-/// The lag behind the masters' median clock, in microseconds, above which a newly started process
-/// jumps forward instead of slewing.
+/// The lag behind the median of the masters' wall clocks, in microseconds, above which a newly
+/// started master makes its time estimate jump forward instead of adjusting it gradually.
 const JUMP_MICROS: u64 = 1_000_000;
 
 /// A master's estimate of logical time, the cluster-wide timestamp that the leader puts on log

@@ -41,12 +41,13 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// The maximum length of a quarantine reason that is stored or sent to peers, in bytes.
 const CAUSE_BYTES_MAX: usize = 2_000;
 
-/// The timeout for notifying the peers of a quarantine. It is short because the master has already
-/// stopped, and a dead peer must not delay its exit.
+/// The timeout for notifying the peers that this master has quarantined itself because of corrupt
+/// data. It is short because the master has already stopped, and a dead peer must not delay its
+/// exit.
 const NOTIFY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The time after a master's quarantine notice during which its responses do not clear the notice.
-/// Such a response was probably already in flight when the master stopped.
+/// The grace period after a peer has announced its quarantine, during which a response from it does
+/// not count as a recovery. Such a response was probably already in flight when the peer stopped.
 const IN_FLIGHT_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum number of quarantine notices that are buffered for a slow subscriber.
@@ -105,12 +106,13 @@ impl Quarantine {
 /// Turns `text` into a quarantine reason that is safe to store and send: a single line of at most
 /// 2,000 bytes.
 pub fn sanitize_reason(text: &str) -> String {
-    let mut cause = text.replace(['\n', '\r'], " ");
-    if cause.len() > CAUSE_BYTES_MAX {
-        let end = (0..=CAUSE_BYTES_MAX).rev().find(|end| cause.is_char_boundary(*end)).unwrap_or(0);
-        cause.truncate(end);
+    let mut reason = text.replace(['\n', '\r'], " ");
+    if reason.len() > CAUSE_BYTES_MAX {
+        let end =
+            (0..=CAUSE_BYTES_MAX).rev().find(|end| reason.is_char_boundary(*end)).unwrap_or(0);
+        reason.truncate(end);
     }
-    cause
+    reason
 }
 
 /// Notifies all other masters in `master_list` that master `own_id` has quarantined itself. Makes
@@ -213,7 +215,8 @@ mod tests {
         assert_eq!(Quarantine::read(&SystemDisk, home.path()).expect("readable"), None);
         quarantine("log entry 7 is corrupt").write(&SystemDisk, home.path()).expect("written");
         quarantine("a consequence").write(&SystemDisk, home.path()).expect("written");
-        let read = Quarantine::read(&SystemDisk, home.path()).expect("readable").expect("there");
+        let read =
+            Quarantine::read(&SystemDisk, home.path()).expect("readable").expect("a quarantine");
         assert_eq!(read, quarantine("log entry 7 is corrupt"));
 
         std::fs::write(home.path().join(QUARANTINE_FILE), "{\"master\": 3, \"na").expect("torn");
@@ -230,7 +233,10 @@ mod tests {
         let mut notices = quarantines.subscribe();
         quarantines.handle_notice(MasterId(2), "the vote\nis corrupt".into(), 10 * second);
         assert_eq!(quarantines.cause(MasterId(2)).as_deref(), Some("the vote is corrupt"));
-        assert_eq!(notices.try_recv().expect("news"), (MasterId(2), "the vote is corrupt".into()));
+        assert_eq!(
+            notices.try_recv().expect("a notice"),
+            (MasterId(2), "the vote is corrupt".into())
+        );
 
         // A response that was already in flight when the notice was sent does not clear it.
         quarantines.handle_response(MasterId(2), 11 * second);

@@ -36,18 +36,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The interval between two measurements of free disk space. At the log's measured peak rate, about
-/// 30 MiB are written in this time, which is an eighth of the reserve.
+/// The interval between two measurements of free disk space. At its measured peak rate, the Raft
+/// log writes about 30 MiB in this time, which is an eighth of the space that is kept in reserve.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The divisor that gives the default disk reserve from the size of the file system (20 means 5 %).
+/// The divisor that gives the default disk reserve (the space that should stay free) from the size
+/// of the file system. 20 means 5 %.
 const RESERVE_DIVISOR: u64 = 20;
 
-/// The upper bound of the default disk reserve, in bytes. A larger reserve would add no safety.
+/// The upper bound of the default disk reserve (the space that should stay free), in bytes. A
+/// larger reserve would add no safety.
 const RESERVE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The lower bound of the default disk reserve, in bytes. The tables flush their memory to disk in
-/// pieces of this size.
+/// The lower bound of the default disk reserve (the space that should stay free), in bytes. The
+/// storage engine flushes its write buffers to disk in pieces of this size.
 const RESERVE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// The exit code of a master whose disk has failed (`EX_IOERR` in sysexits.h).
@@ -95,6 +97,8 @@ impl SpaceLevel {
 }
 
 /// Returns the worst disk space level at which `command` is still accepted.
+///
+/// From best to worst, the levels are `Normal`, `Low`, `Critical`, `Full` and `Exhausted`.
 pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
     match command {
         // These are refused first, because minions retain the data and send it again later.
@@ -104,8 +108,10 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         | Command::Mine(_)
         | Command::Minion(_)
         | Command::Key(KeyCommand::Submit { .. } | KeyCommand::Cloned { .. }) => SpaceLevel::Normal,
+        // New jobs are refused next, because they cause more data to be written.
         Command::Job(JobCommand::Open { .. } | JobCommand::OpenBatch { .. }) => SpaceLevel::Low,
         Command::Key(KeyCommand::Enrolment(EnrolmentCommand::Revoke(_))) => SpaceLevel::Full,
+        // Small administrative changes are accepted longer.
         Command::Key(KeyCommand::Accept { .. } | KeyCommand::Enrolment(_))
         | Command::Settings(_)
         | Command::Level { .. }
@@ -212,7 +218,8 @@ pub struct SpaceMonitorConfig {
     /// The space that should stay free, in bytes. `None` means 5 % of the file system, but between
     /// 64 and 256 MiB.
     pub reserve_bytes: Option<u64>,
-    /// An artificial limit on the reported free space, with which a drill simulates a full disk.
+    /// An artificial limit on the reported free space, with which a fault drill (a deliberate
+    /// failure test) simulates a full disk.
     pub quota: Option<Quota>,
 }
 
@@ -306,6 +313,8 @@ async fn measure_periodically(
                 );
                 continue;
             }
+
+            // The blocking task panicked, or the runtime is shutting down.
             Err(_) => return,
         };
 
@@ -332,8 +341,8 @@ fn log_level_change(before: Option<SpaceLevel>, disk: &DiskSpace) {
     }
 }
 
-/// Measures the free space in the data directory and computes the reserve. If a drill simulates a
-/// full disk, the simulated free space is reported.
+/// Measures the free space in the data directory, and computes how much should stay free. If
+/// `config.quota` simulates a full disk, the simulated free space is reported.
 ///
 /// Fails if `statvfs` fails on the directory.
 pub fn measure_disk(config: &SpaceMonitorConfig) -> std::io::Result<DiskSpace> {
@@ -360,6 +369,7 @@ pub struct DiskFault {
 }
 
 /// Returns advice for the operator on how to fix the failed write in `dir`.
+#[expect(clippy::wildcard_enum_match_arm, reason = "`io::ErrorKind` is an open enum")]
 fn remedy(dir: &Path, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
@@ -424,8 +434,8 @@ const PROBE_FILE: &str = "probe.tmp~";
 /// file system to store inline in its metadata, and opening the stores writes at least this much.
 const PROBE_BYTES: usize = 1024 * 1024;
 
-/// A simulated limit on free disk space, in sixteenths of the reserve. [`u64::MAX`] means that
-/// there is no limit.
+/// A simulated limit on free disk space, in sixteenths of the reserve (the space that should stay
+/// free). [`u64::MAX`] means that there is no limit.
 #[derive(Debug, Clone)]
 pub struct Quota(pub Arc<AtomicU64>);
 
@@ -467,6 +477,8 @@ mod tests {
         }
     }
 
+    /// Checks which master's disk limits writes. An entry commits only if the leader and a majority
+    /// of the voters have space for it.
     #[test]
     fn the_leader_and_a_majority_need_free_space() {
         // Takes the free bytes of the leader (master 1) and of the other voters (`None` if
@@ -474,8 +486,8 @@ mod tests {
         let limiting = |leader_free: u64, others: &[Option<u64>]| {
             let all = [&[Some(leader_free)], others].concat();
             let voters = all.into_iter().zip(1..).map(|(free, id)| Some(disk(id, free?)));
-            let room = limiting_disk(disk(1, leader_free), voters.collect());
-            (room.master.0, room.level())
+            let limiting_space = limiting_disk(disk(1, leader_free), voters.collect());
+            (limiting_space.master.0, limiting_space.level())
         };
 
         assert_eq!(
@@ -501,7 +513,7 @@ mod tests {
         assert_eq!(
             limiting(900, &[None, None]),
             (1, SpaceLevel::Normal),
-            "without a majority the disk is not what is wrong"
+            "without a majority only the leader's disk counts"
         );
         assert_eq!(limiting(700, &[]), (1, SpaceLevel::Low), "alone");
     }
@@ -533,11 +545,11 @@ mod tests {
         };
 
         let (space, _) =
-            SpaceMonitor::watch(config(1), CancellationToken::new()).expect("looked at");
+            SpaceMonitor::watch(config(1), CancellationToken::new()).expect("the disk is measured");
         assert_eq!(space.level(), SpaceLevel::Normal);
         space.wait_for(SpaceLevel::Normal).await;
-        let (space, _) =
-            SpaceMonitor::watch(config(u64::MAX), CancellationToken::new()).expect("looked at");
+        let (space, _) = SpaceMonitor::watch(config(u64::MAX), CancellationToken::new())
+            .expect("the disk is measured");
         assert_eq!(space.level(), SpaceLevel::Exhausted);
 
         let message = space.disk_space().to_string();

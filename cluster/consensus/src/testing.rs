@@ -37,14 +37,15 @@ const STATE_SECRET: [u8; 32] = [5; 32];
 pub struct SingleMaster {
     /// The handle to the replicated state.
     pub consensus: Consensus,
-    /// The keyring with the cluster's state secret.
+    /// The keyring with the state secret, the encryption key that all masters of a cluster share.
     pub ring: Arc<Keyring>,
     /// The master's I/O, including a clock that follows the Tokio runtime's.
     pub io: Io,
 }
 
 impl SingleMaster {
-    /// Starts the master and bootstraps the cluster. Its tasks end with the runtime.
+    /// Starts a cluster of one master for tests, with a real Raft group and no peers. Its tasks end
+    /// with the runtime.
     pub async fn start() -> Self {
         let io = Io {
             transport: Arc::new(MemoryNetwork::new().host("m1")),
@@ -55,7 +56,8 @@ impl SingleMaster {
 
         // Start a Raft group whose only member is this master.
         let mesh = Mesh::new(Arc::new(NoPeers));
-        let master_list = master_list(1, 1);
+        let (version, master_count) = (1, 1);
+        let master_list = master_list(version, master_count);
         mesh.update_addresses(
             &master_list.verify(&ca().public_key()).expect("the CA has signed it"),
         );
@@ -91,7 +93,7 @@ impl SingleMaster {
         committed.expect("one master is a majority").applied.expect("the command is valid");
     }
 
-    /// Submits and accepts a key for `minion`, and returns the minion's ordinal.
+    /// Submits and accepts a key for `minion`, and returns the minion's ordinal (its numeric id).
     pub async fn accept(&self, minion: &MinionId) -> Ordinal {
         let seed = blake3::hash(minion.as_str().as_bytes());
         let public_key = Identity::from_seed(seed.into()).public_key();
@@ -103,7 +105,8 @@ impl SingleMaster {
         self.consensus.tables().ordinal_of(minion).expect("the key was just accepted")
     }
 
-    /// Returns an operator's `state.apply` job for one minion, at the current revisions.
+    /// Returns an operator's `state.apply` job for one minion, at the current revisions of the file
+    /// environments.
     ///
     /// The test may change the job before it passes it to [`Self::open`].
     pub fn job_for(&self, minion: Ordinal) -> Job {
@@ -145,7 +148,7 @@ async fn start_group(mesh: &Arc<Mesh>, io: &Io) -> Group {
     let tables = Tables::open(engine.clone(), Path::new("/state"), StoreHealth::new());
     let tables = tables.expect("the tables are new");
     let snapshots = Snapshots::open(engine, Path::new("/snapshots"), StoreHealth::new());
-    let snapshots = Arc::new(snapshots.expect("the master list is new"));
+    let snapshots = Arc::new(snapshots.expect("the snapshot directory is new"));
 
     let machine = Machine::new(tables, snapshots, DiskWork::InPlace, SpaceMonitor::unlimited(ID));
     let clock = Arc::clone(&io.clock);

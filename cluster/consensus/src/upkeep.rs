@@ -17,8 +17,8 @@ const COMPACT_INTERVAL: Duration = Duration::from_secs(1);
 /// after every few jobs would cost more disk work than it is worth.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The factor by which the stored snapshots may be larger than the tables. Beyond this factor plus
-/// [`SNAPSHOT_BYTES_SPARE`], new snapshots replace them.
+/// The factor by which the stored snapshots may be larger than the live tables. Once they exceed
+/// this multiple by more than [`SNAPSHOT_BYTES_SPARE`], new snapshots replace them.
 const SNAPSHOT_SIZE_FACTOR_MAX: u64 = 2;
 
 /// The extra bytes that stored snapshots may use, beyond a multiple of the tables' size, before

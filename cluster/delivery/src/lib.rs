@@ -4,9 +4,10 @@
 //!   submit ─▶ log ─▶ publish ─▶ minions ─▶ sessions ─▶ inbox ─▶ log ─▶ watch
 //! ```
 //!
-//! Each master publishes the jobs that it applies to the minions attached to it. Notifications of
-//! applied entries are only hints, so a subscriber that misses some catches up from the tables.
-//! [`presence`] is held in memory and is not written to the log.
+//! Each master publishes the jobs that it applies to the minions that have a session with it.
+//! Notifications of applied entries are only hints, so a subscriber that misses some catches up
+//! from the tables. [`presence`], the record of which minion is connected where, is held in memory
+//! and is not written to the log.
 //!
 //! This crate does not depend on Raft, the membership of masters or HTTP. It reaches the replicated
 //! state only through [`saltern_consensus::replica::Replica`].

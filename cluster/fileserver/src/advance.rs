@@ -21,22 +21,25 @@ use std::time::Duration;
 /// The longest time to wait for a majority to confirm that this master is up to date.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of stalled offer rounds after which a push fails. A round is stalled if the voters
-/// that hold or are fetching the revision are not a majority.
+/// The number of stalled rounds after which a file push fails. In each round, all masters are asked
+/// to store the new revision. A round is stalled if the voters that have or are fetching it are not
+/// a majority.
 const STALLED_ROUNDS_MAX: u32 = 8;
 
-/// The pause after an offer round in which no majority held or was fetching the revision.
+/// The pause before the masters are asked again to store a new file revision, if no majority had it
+/// or was fetching it.
 const STALLED_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest time that replicating a revision may take while it makes progress. This is enough
-/// for the largest allowed tree at 3 MB/s.
+/// The longest time that copying a file revision to a majority may take while it makes progress.
+/// This is enough for the largest allowed file tree at 3 MB/s.
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The number of failed downloads of a revision after which a master answers an offer with its
-/// error, even though it is still retrying. This keeps a push from waiting for that master.
+/// The number of failed downloads of a file revision after which a master that is asked to store it
+/// responds with its error, even though it is still retrying. This keeps a push from waiting for
+/// that master.
 const FAILURES_MAX: u32 = 2;
 
-/// The voters' replies to one round of offering a revision.
+/// The voters' replies to one round of asking all masters to store a new file revision.
 pub(crate) struct OfferRound {
     /// The voters that hold the revision.
     pub(crate) holders: Vec<MasterId>,
@@ -50,10 +53,11 @@ pub(crate) struct OfferRound {
     causes: Vec<String>,
 }
 
-/// Offers `commit` to all masters until a majority of the voters holds it, and returns that last
-/// round. The commit's objects must already be in this master's repository.
+/// Asks all masters to store the file revision `commit`, in rounds, until a majority of the voters
+/// has it on disk. Returns that last round. The commit's objects must already be in this master's
+/// repository.
 ///
-/// Fails with `Busy` if the local repository is corrupt or cannot hold the commit, and with
+/// Fails with `Busy` if the local repository is corrupt or cannot store the commit, and with
 /// `NoQuorum` if the commit does not reach a majority.
 pub(crate) async fn replicate(local: &LocalTree, commit: ObjectId) -> Result<OfferRound, ApiError> {
     let consensus = &local.consensus;
@@ -65,6 +69,7 @@ pub(crate) async fn replicate(local: &LocalTree, commit: ObjectId) -> Result<Off
     let deadline = consensus.clock().monotonic() + REPLICATE_TIMEOUT;
     let mut stalled = 0;
     loop {
+        // Pin the commit in this master's repository, then ask all masters to store it.
         hold_locally(local, commit)
             .await
             .map_err(|error| ApiError::new(ApiErrorCode::Busy, error.to_string()))?;
@@ -94,20 +99,25 @@ pub(crate) async fn replicate(local: &LocalTree, commit: ObjectId) -> Result<Off
     }
 }
 
-/// Holds `commit` in this master's own repository, and protects it from release for the duration of
-/// an offer.
+/// Syncs `commit` to disk in this master's own repository, and protects it from garbage collection
+/// for `OFFER_LIFETIME`.
 async fn hold_locally(local: &LocalTree, commit: ObjectId) -> Result<(), RepositoryError> {
     local.retain_until(commit, local.consensus.now().plus(OFFER_LIFETIME)).await;
     local.with_repository(move |repository| repository.hold(commit)).await
 }
 
-/// Offers `commit` to every master, including this one and the learners. Returns as soon as enough
-/// voters hold it, or when all masters have replied.
+/// Asks every master, including this one and the learners, to store the file revision `commit`.
+/// Returns as soon as enough voters have it on disk, or when all masters have replied.
 async fn offer(local: &LocalTree, commit: ObjectId) -> OfferRound {
     let consensus = &local.consensus;
     let group = consensus.group().leader_state();
+
+    // The masters retain the offered commit until this time. During a membership change (`joint`),
+    // the number of holders needed differs.
     let until = consensus.now().plus(OFFER_LIFETIME);
     let needed = holders_needed(group.voters.len(), group.joint);
+
+    // Tests can switch on a deliberate bug here, to prove that their checks detect it.
     let needed = if planted::is(Planted::AnnounceBeforeMajority) { 1 } else { needed };
 
     let offer_to = |master: MasterId| async move {
@@ -130,6 +140,7 @@ async fn offer(local: &LocalTree, commit: ObjectId) -> OfferRound {
     {
         let name = peers::name(consensus, master);
         match reply {
+            // Learners also fetch the commit, but their replies are ignored.
             _ if !group.voters.contains(&master) => {}
             Ok(FilesReply::Held) => round.holders.push(master),
             Ok(FilesReply::Working) => {
@@ -154,7 +165,8 @@ fn holders_needed(voters: usize, is_joint: bool) -> usize {
     (majority(voters) + usize::from(is_joint)).min(voters.max(1))
 }
 
-/// Handles an offer of `commit`: starts fetching it if necessary, and retains it until `until`.
+/// Handles a request to store the file revision `commit`: starts fetching it if necessary, and
+/// retains it until `until`.
 ///
 /// Returns `Held` once the revision is synced to disk, or `Working` if it is still being fetched.
 /// Fails with the reason if the repository is corrupt or the revision cannot be fetched.
@@ -179,11 +191,14 @@ pub(crate) async fn handle_offer(
         return Ok(FilesReply::Held);
     }
 
+    // The revision has not arrived yet. Keep the caller waiting unless fetching has stopped or has
+    // failed too often.
     let state = local.state.borrow();
     if state.fetching && state.failures.get(&commit).is_none_or(|count| *count < FAILURES_MAX) {
         return Ok(FilesReply::Working);
     }
 
+    // In the default message, "it" is this master. The caller prefixes the master's name.
     Err(state
         .fetch_error
         .clone()

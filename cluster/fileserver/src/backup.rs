@@ -42,16 +42,16 @@ pub fn tree_of(name: &str) -> Option<TreeKind> {
     TreeKind::ALL.into_iter().find(|tree| table(*tree) == name)
 }
 
-/// An export of revisions into a backup archive. No revision is released from the repositories
-/// while this value exists. All methods block.
+/// An export of file and pillar revisions into a backup archive. No revision can be
+/// garbage-collected from the git repositories while this value exists. All methods block.
 pub struct Export<'a> {
     files: &'a Files,
     _no_release: [RwLockReadGuard<'a, ()>; 2],
 }
 
 impl<'a> Export<'a> {
-    /// Starts an export. Call this before reading the tables, so that no revision listed in them is
-    /// released meanwhile.
+    /// Starts an export. Call this before reading the replicated tables, so that no file revision
+    /// listed in them is garbage-collected meanwhile.
     pub fn begin(files: &'a Files) -> Self {
         Self {
             files,
@@ -177,8 +177,8 @@ impl Import {
         self.packs.entry(tree).or_insert_with(|| spool(&self.data_dir)).write_all(value)
     }
 
-    /// Unpacks the packs, and holds each revision that is in the archive and that `usable` returns
-    /// for its tree.
+    /// Unpacks the imported git packs into the repositories, and protects from garbage collection
+    /// each revision that is in the archive and that `usable` returns for its tree.
     ///
     /// Fails if a pack is invalid, a revision is incomplete, or a repository cannot be written.
     pub fn finish(

@@ -20,21 +20,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::SpooledTempFile;
 
-/// The pause after the first failed attempt to fetch. It doubles with each further failure.
+/// The pause after the first failed attempt to fetch missing file revisions from another master. It
+/// doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 
-/// The longest pause between two attempts to fetch.
+/// The longest pause between two attempts to fetch missing file revisions from another master.
 const RETRY_MAX: Duration = Duration::from_secs(8);
 
-/// The longest time that another master may work on a pack without sending any data. After that a
-/// different master is tried, because the first one's disk may be hanging.
+/// The longest time that another master may work on a git pack without sending any data. After that
+/// a different master is tried, because the first one's disk may be hanging.
 const PACK_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The maximum number of missing revisions that an error message lists.
 const NAMED_MAX: usize = 3;
 
-/// Fetches missing revisions of one tree whenever the task is woken, and retries failures with
-/// exponential backoff. Never returns.
+/// Fetches the revisions of the file or pillar tree that this master is missing, whenever the task
+/// is woken, and retries failures with exponential backoff. Never returns.
 pub(crate) async fn run(local: Arc<LocalTree>) {
     let mut fetcher =
         Fetcher { local: Arc::clone(&local), interrupted: None, failed: BTreeSet::new() };
@@ -88,8 +89,8 @@ struct Download {
 }
 
 impl Fetcher {
-    /// Downloads packs until this master holds every wanted revision. Fails with a message for
-    /// operators as soon as one attempt fails.
+    /// Downloads git packs from other masters until this master has every file revision that it
+    /// should have. Fails with a message for operators as soon as one attempt fails.
     async fn catch_up(&mut self) -> Result<(), String> {
         let local = Arc::clone(&self.local);
         loop {
@@ -101,6 +102,8 @@ impl Fetcher {
                 state.lost.retain(|commit| missing.contains(commit));
                 state.failures.retain(|commit, _| missing.contains(commit));
             });
+
+            // Discard the interrupted download if none of its revisions is missing any more.
             self.interrupted
                 .take_if(|download| !download.want.iter().any(|commit| missing.contains(commit)));
             if missing.is_empty() {
@@ -138,16 +141,18 @@ impl Fetcher {
         }
     }
 
-    /// Returns the revisions that this master should hold: the usable ones, and those with an
-    /// unexpired offer.
+    /// Returns the file revisions that this master should have: those that the replicated state
+    /// lists as usable, and those that a master has recently asked it to store (offered) ahead of a
+    /// proposal.
     fn wanted(&self) -> BTreeSet<ObjectId> {
         let offered = self.local.state.borrow().offered.clone();
         let offered = offered.into_iter().filter(|(_, until)| self.local.consensus.now() <= *until);
         offered.map(|(commit, _)| commit).chain(self.local.usable()).collect()
     }
 
-    /// Returns the offered and current revisions among `revisions`, or all of `revisions` if there
-    /// are none. This keeps a large old revision from delaying the urgent ones.
+    /// Returns those of `revisions` that are current in an environment or that a push is waiting
+    /// for, or all of `revisions` if there are none. This keeps a large old revision from delaying
+    /// the urgent ones.
     fn most_urgent(&self, revisions: BTreeSet<ObjectId>) -> Vec<ObjectId> {
         let mut urgent = self.local.current();
         urgent.extend(self.local.state.borrow().offered.keys().copied());
@@ -183,9 +188,9 @@ impl Fetcher {
         // Take the first holder that responds. A holder that failed last time is only used if there
         // is no other.
         let mut source = None;
-        while let Some(answer) = inventories.next().await {
+        while let Some(response) = inventories.next().await {
             let Some((master, inventory)) =
-                answer.filter(|(_, found)| !found.held.is_disjoint(&missing))
+                response.filter(|(_, inventory)| !inventory.held.is_disjoint(&missing))
             else {
                 continue;
             };
@@ -214,19 +219,25 @@ impl Fetcher {
             self.failed.clear();
         }
 
+        // A random id lets the source recognise all requests of this download. `have` tells it
+        // which objects to leave out of the pack, and the pack is spooled to a temporary file.
         let transfer = u64::from_be_bytes(draw(&**local.consensus.entropy()));
         let have = held.into_iter().collect();
         Ok(Download { from, transfer, want, have, file: spool(&local.data_dir), received_bytes: 0 })
     }
 
-    /// Receives the rest of a pack, then unpacks it and holds its revisions. If the connection
-    /// breaks after some data has arrived, saves the download for resuming.
+    /// Receives the rest of a git pack, then unpacks it into the repository and pins its revisions
+    /// there. If the connection breaks after some data has arrived, saves the download for
+    /// resuming.
     async fn complete_download(&mut self, mut download: Download) -> Result<(), String> {
         let local = &*self.local;
         let mut last_progress = local.consensus.clock().monotonic();
         loop {
+            // Request the next part. `size` is the size of the whole pack. The error messages refer
+            // to the source master as "it".
             let (size, data) =
                 match peers::send_call(local, download.from, download.next_call()).await {
+                    // The source is still creating the pack.
                     Ok(FilesReply::Working)
                         if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
                     {
@@ -256,6 +267,8 @@ impl Fetcher {
             }
 
             local.state.send_modify(|state| state.fetched_bytes += data.len() as u64);
+
+            // `with_repository` is only used to move the blocking write off the async runtime.
             download = local
                 .with_repository(move |_| download.append(&data))
                 .await
@@ -287,7 +300,8 @@ impl Download {
         Ok(self)
     }
 
-    /// Unpacks the complete download into the repository and holds the requested revisions.
+    /// Unpacks the complete download into the repository and protects the requested revisions from
+    /// garbage collection.
     async fn store(self, local: &LocalTree) -> Result<(), RepositoryError> {
         let Self { from, want, mut file, received_bytes, .. } = self;
         let revisions = want.len();

@@ -22,14 +22,15 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The longest time that a reader waits for a revision that is still being fetched, before it is
-/// told to try another master.
+/// The longest time that a reader waits for a file revision that this master is still fetching,
+/// before it is told to try another master.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The reason why this master cannot serve a revision.
+/// The reason why this master cannot serve a revision of the file or pillar tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionUnavailable {
-    /// The revision is not usable according to the log, so no master serves it.
+    /// The replicated state lists the revision neither as a recent one nor as needed by an open
+    /// job, so no master serves it.
     #[error("{0} is not a usable revision: `saltern files log` lists those that are")]
     Unusable(ObjectId),
     /// This master does not have the revision yet, but another master may.
@@ -47,7 +48,8 @@ impl From<RevisionUnavailable> for ApiError {
     }
 }
 
-/// A handle to this master's copies of all usable file and pillar revisions. Cloning is cheap.
+/// A handle to this master's copies of all file and pillar revisions that jobs may use. Cloning is
+/// cheap.
 #[derive(Clone)]
 pub struct Files {
     consensus: Consensus,
@@ -96,8 +98,9 @@ impl Files {
         Arc::clone(&self.local(tree).collecting).read_owned().await
     }
 
-    /// Replicates a revision to a majority and makes it the current revision of its environment.
-    /// Its objects must already be in this master's repository. Returns the index of the log entry.
+    /// Replicates a file or pillar revision to a majority and makes it the current revision of its
+    /// environment. Its git objects must already be in this master's repository. Returns the index
+    /// of the log entry.
     ///
     /// Fails with `Conflict` if another revision became current first, and with `NoQuorum` if no
     /// majority stored it. After `Unknown` the revision may or may not be current. After any other
@@ -200,8 +203,8 @@ impl Files {
         self.local(tree).report(error);
     }
 
-    /// Sets the problems of the file sources configured under `key`, and logs those that are new.
-    /// The problems appear in the cluster's status.
+    /// Sets the problems of the file sources under the configuration key `key`, such as
+    /// `file_roots`, and logs those that are new. The problems appear in the cluster's status.
     pub fn set_problems(&self, tree: TreeKind, key: &str, problems: Vec<String>) {
         let state = &self.local(tree).state;
         let known = state.borrow().problems.get(key).cloned().unwrap_or_default();
@@ -244,12 +247,12 @@ impl Files {
         &self.consensus
     }
 
-    /// Queries all reachable masters for the revisions that they hold.
+    /// Queries all reachable masters for the file and pillar revisions that they have on disk.
     pub async fn survey(&self) -> Survey {
         self.survey_of(&self.consensus.reachable()).await
     }
 
-    /// Queries `masters` for the revisions that they hold.
+    /// Queries `masters` for the file and pillar revisions that they have on disk.
     pub async fn survey_of(&self, masters: &BTreeSet<MasterId>) -> Survey {
         Survey::take(&self.trees, masters).await
     }
@@ -259,11 +262,11 @@ impl Files {
         self.local(tree).stats()
     }
 
-    /// Handles a request from the master `from`: for this master's inventory, to store an offered
-    /// revision, or for a part of a pack.
+    /// Handles a request from the master `from`: to list this master's file revisions, to store a
+    /// new revision, or to send a part of a git pack.
     ///
-    /// Fails with a message for the other master if the offered revision cannot be stored or the
-    /// pack cannot be read.
+    /// Fails with a message for the other master if the revision cannot be stored or the pack
+    /// cannot be read.
     pub async fn handle_peer_request(
         &self,
         from: MasterId,

@@ -12,17 +12,17 @@ use std::time::Duration;
 use tempfile::SpooledTempFile;
 use tokio::sync::{Mutex, Notify, RwLock, watch};
 
-/// The logical time for which a master retains an offered revision. This is twice what a round of
-/// offers and a proposal take.
+/// The logical time for which a master retains a new file revision that it was asked to store,
+/// while waiting for it to be proposed. This is twice what asking all masters and proposing take.
 pub(crate) const OFFER_LIFETIME: Duration = Duration::from_secs(30);
 
-/// The size in bytes up to which a pack is buffered in memory instead of a temporary file.
+/// The size in bytes up to which a git pack is buffered in memory instead of a temporary file.
 const SPOOL_MEMORY_BYTES: usize = 1024 * 1024;
 
-/// The maximum number of problems with file sources that a master reports in its inventory.
+/// The maximum number of problems with file sources that a master reports to other masters.
 const PROBLEMS_MAX: usize = 20;
 
-/// The two repositories of a master.
+/// The two git repositories of a master: one for state files and one for pillar files.
 #[derive(Clone)]
 pub struct Repositories {
     /// The repository of the file tree, which is served as `salt://`.
@@ -58,7 +58,8 @@ impl Repositories {
 /// The statistics of one repository, for `/metrics`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RepositoryStats {
-    /// The number of usable revisions.
+    /// The number of revisions that jobs may use: the recent ones of each environment, and those of
+    /// open jobs.
     pub usable: u64,
     /// The number of usable revisions that this master does not hold. Old revisions that no master
     /// has and no job needs are not counted. While the repository is corrupt, all usable revisions
@@ -73,9 +74,10 @@ pub struct RepositoryStats {
 /// The changing state of one repository, which its tasks share through a watch channel.
 #[derive(Default)]
 pub(crate) struct RepositoryState {
-    /// The revisions that the repository held when it was last read.
+    /// The revisions that were complete and pinned in the repository when it was last read.
     pub(crate) held: BTreeSet<ObjectId>,
-    /// The offered revisions, each with the logical time until which it may still be proposed.
+    /// The new revisions that this master was asked to store ahead of their proposal, each with the
+    /// logical time until which it may still be proposed.
     pub(crate) offered: BTreeMap<ObjectId, LogicalTime>,
     /// The revisions that no responding master had at the last attempt to fetch them.
     pub(crate) lost: BTreeSet<ObjectId>,
@@ -101,7 +103,8 @@ pub(crate) struct RepositoryState {
     pub(crate) wants_collection: bool,
 }
 
-/// This master's repository of one tree, with the state, locks and signals that its tasks share.
+/// This master's git repository of the file tree or the pillar tree, with the state, locks and
+/// signals that its tasks share.
 pub(crate) struct LocalTree {
     pub(crate) tree: TreeKind,
     pub(crate) consensus: Consensus,
@@ -110,8 +113,8 @@ pub(crate) struct LocalTree {
     pub(crate) tree_cache: Arc<TreeCache>,
     pub(crate) data_dir: PathBuf,
     pub(crate) state: watch::Sender<RepositoryState>,
-    /// The lock that is held for writing while revisions are released. Offers and backups hold it
-    /// for reading.
+    /// The lock that is held for writing while unneeded revisions are unpinned for garbage
+    /// collection. Backups, and requests to store a new revision, hold it for reading.
     pub(crate) releasing: RwLock<()>,
     /// The lock that is held for writing during garbage collection. It is held for reading while
     /// new objects are not yet part of a held revision. A writer never queues for this lock, so
@@ -119,7 +122,8 @@ pub(crate) struct LocalTree {
     pub(crate) collecting: Arc<RwLock<()>>,
     /// The signal that wakes the fetch task.
     pub(crate) wake_fetcher: Notify,
-    /// The signal that wakes the upkeep task, which is idle while the repository is unused.
+    /// The signal that wakes the task for garbage collection and verification, which is idle while
+    /// the repository is unused.
     pub(crate) in_use: Notify,
     /// The signal that requests a verification of the repository.
     pub(crate) verify_requested: Notify,
@@ -171,8 +175,9 @@ impl LocalTree {
         }
     }
 
-    /// Reads the set of held revisions from disk and updates the shared state. The cached set is
-    /// not enough, because the directory may have been deleted while the master is running.
+    /// Reads from disk which revisions are pinned in the repository, and updates the shared state.
+    /// The cached set is not enough, because the directory may have been deleted while the master
+    /// is running.
     pub(crate) async fn refresh_held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let _guard = self.refresh_lock.lock().await;
         let held = self.with_repository(|repository| repository.held()).await;
@@ -235,8 +240,8 @@ impl LocalTree {
         &self.current() | &self.consensus.tables().revisions_of_open_jobs()
     }
 
-    /// Records `commit` as offered, so that it is not released before the log's time has passed
-    /// `until`.
+    /// Records that the new revision `commit` may still be proposed, so that it is not
+    /// garbage-collected before the log's time has passed `until`.
     pub(crate) async fn retain_until(&self, commit: ObjectId, until: LogicalTime) {
         let _no_release = self.releasing.read().await;
         self.state.send_modify(|state| {
@@ -272,7 +277,7 @@ impl LocalTree {
         let given_up = if lost.is_empty() { lost } else { &lost - &self.needed() };
         let state = self.state.borrow();
         let expected = &usable - &given_up;
-        let lacking = if state.corrupt.is_some() {
+        let missing_count = if state.corrupt.is_some() {
             usable.len()
         } else {
             expected.difference(&state.held).count()
@@ -281,7 +286,7 @@ impl LocalTree {
         let RepositoryState { fetched_bytes, resets, .. } = *state;
         RepositoryStats {
             usable: usable.len() as u64,
-            missing: lacking as u64,
+            missing: missing_count as u64,
             fetched_bytes,
             resets,
         }

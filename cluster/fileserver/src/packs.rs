@@ -19,10 +19,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The size of one part of a pack, in bytes.
+/// The size of one part of a git pack that is sent to another master, in bytes.
 const PART_BYTES: u64 = 512 * 1024;
 
-/// The time for which a pack is retained after its reader's last request.
+/// The time for which a git pack is retained after the last request of the master that downloads
+/// it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request for the part of a pack at an offset, with the channel for the reply.
@@ -46,9 +47,11 @@ impl Packs {
         Self { open: Mutex::default(), tasks, stop }
     }
 
-    /// Starts creating a pack for `reader` with the revisions `want`, omitting the objects of
-    /// `have`. This replaces the reader's previous pack of the same tree. Does nothing if the pack
-    /// with this `transfer` id already exists.
+    /// Starts creating a Git pack that the master `reader` will download. The pack has the
+    /// revisions `want`, without the objects of `have`.
+    ///
+    /// This replaces the reader's previous pack of the same tree (files or pillar). Does nothing if
+    /// the pack with this `transfer` id already exists.
     pub(crate) fn begin(
         &self,
         local: &Arc<LocalTree>,
@@ -63,6 +66,8 @@ impl Packs {
             return;
         }
 
+        // The writer gets only a weak sender, through which it notices that the pack has been
+        // replaced.
         let (requests, queue) = mpsc::channel(1);
         let out = PackWriter {
             file: spool(&local.data_dir),
@@ -111,8 +116,11 @@ impl Packs {
     }
 }
 
-/// Creates a pack and then answers requests for its parts. Returns when the last part has been
-/// sent, the reader has been idle for too long, or the pack has been replaced.
+/// Creates a Git pack for another master and then answers that master's requests for its parts. The
+/// pack has the commits `want`, without the objects of `have`.
+///
+/// Returns when the last part has been sent, the reader has been idle for too long, or the pack has
+/// been replaced.
 async fn serve(
     local: Arc<LocalTree>,
     want: Vec<ObjectId>,
@@ -127,6 +135,7 @@ async fn serve(
         .await;
     let pack = pack.map(|file| Arc::new(Mutex::new(file)));
 
+    // If creating the pack failed, the error is the reply. `size` is the size of the whole pack.
     while let Ok(Some((offset, reply))) = tokio::time::timeout(IDLE_TIMEOUT, queue.recv()).await {
         let part = match pack.clone() {
             Ok(file) => local.with_repository(move |_| Ok(read_part(&file, offset)?)).await,

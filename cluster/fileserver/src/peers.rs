@@ -15,7 +15,8 @@ pub(crate) const WORKING_AFTER: Duration = Duration::from_secs(1);
 /// The timeout for a reply that carries no file content.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout for one part of a pack. It is long enough for a link of 1 Mbit/s.
+/// The timeout for receiving one part of a git pack from another master. It is long enough for a
+/// link of 1 Mbit/s.
 const PART_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The reason why a request to another master failed.
@@ -46,8 +47,8 @@ pub(crate) fn name(consensus: &Consensus, master: MasterId) -> String {
     )
 }
 
-/// Sends `call` to the master `to` and returns its reply. Packs use the connection for snapshots,
-/// so that they never delay a proposal.
+/// Sends `call` to the master `to` and returns its reply. Git packs use the connection for Raft
+/// snapshots, so that they never delay a proposal.
 pub(crate) async fn send_call(
     local: &LocalTree,
     to: MasterId,
@@ -65,8 +66,8 @@ pub(crate) async fn send_call(
     }
 }
 
-/// Returns the id and the inventory of `master`, which may be this master. Returns `None` if it
-/// does not respond.
+/// Returns the id of `master`, which may be this master, and its inventory: the file revisions that
+/// it has and its problems. Returns `None` if it does not respond.
 pub(crate) async fn inventory(
     local: &LocalTree,
     master: MasterId,

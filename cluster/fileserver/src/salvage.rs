@@ -59,8 +59,9 @@ impl ExpectedRevisions {
         Self { usable: usable.collect(), environments: tables.environments() }
     }
 
-    /// Copies the revisions that `data_dir` is missing from `copies`, and returns those that are
-    /// still missing. Each of `copies` is a copy of another master's repositories directory.
+    /// Copies the Git revisions of files and pillar that `data_dir` is missing from `copies`, and
+    /// returns those that are still missing. `self.usable` lists the revisions that the replicated
+    /// state refers to. Each of `copies` is a copy of another master's repositories directory.
     ///
     /// Fails on I/O errors, or if a repository cannot be listed. A damaged revision in a copy is
     /// skipped.
@@ -85,7 +86,8 @@ impl ExpectedRevisions {
                 for commit in
                     available.into_iter().filter(|commit| self.usable.contains(&(tree, *commit)))
                 {
-                    // Any other error means that this copy of the revision is damaged.
+                    // Only an I/O error is fatal. Any other error means that this copy of the
+                    // revision is damaged.
                     if let Err(error @ RepositoryError::Io(_)) =
                         copy(&source, &own, commit, data_dir)
                     {
@@ -158,6 +160,8 @@ impl Losses {
 }
 
 impl fmt::Display for Losses {
+    /// Writes the report for the operator: how many Git revisions of files and pillar are intact,
+    /// and one line for each environment that lost its current revision.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usable = self.wanted.usable.len();
         if usable > 0 {
@@ -171,19 +175,21 @@ impl fmt::Display for Losses {
         // An environment falls back to its newest revision that is not lost.
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
-            let lost = format!("{tree}/{name} lost its revision {}", current.commit.short());
+            let loss_text = format!("{tree}/{name} lost its revision {}", current.commit.short());
             match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
             {
                 Some(intact) if intact == current => {}
                 Some(intact) => {
                     writeln!(
                         f,
-                        "falls back      {lost} and is at {} of {}: push again",
+                        "falls back      {loss_text} and is at {} of {}: push again",
                         intact.commit.short(),
                         intact.time
                     )?;
                 }
-                None => writeln!(f, "removed         {lost} and all earlier ones: push again")?,
+                None => {
+                    writeln!(f, "removed         {loss_text} and all earlier ones: push again")?
+                }
             }
         }
 

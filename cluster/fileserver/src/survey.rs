@@ -11,8 +11,8 @@ use saltern_wire::files::{ObjectId, TreeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The revisions that each responding master held at one moment, compared with those that the log
-/// lists as usable.
+/// The file and pillar revisions that each responding master had at one moment, compared with those
+/// that the replicated state says masters should have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Survey {
     usable: BTreeSet<(TreeKind, ObjectId)>,
@@ -24,7 +24,7 @@ pub struct Survey {
     inventories: BTreeMap<MasterId, MasterInventory>,
 }
 
-/// One master's inventory, combined over both trees.
+/// One master's revisions and problems, combined over the file tree and the pillar tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct MasterInventory {
     held: BTreeSet<(TreeKind, ObjectId)>,
@@ -52,13 +52,13 @@ impl Survey {
         }
 
         let needed = trees.iter().flat_map(|local| local.needed()).collect();
-        let answers = join_all(masters.iter().map(|master| query_master(trees, *master))).await;
-        Self { usable, current, needed, inventories: answers.into_iter().flatten().collect() }
+        let inventories = join_all(masters.iter().map(|master| query_master(trees, *master))).await;
+        Self { usable, current, needed, inventories: inventories.into_iter().flatten().collect() }
     }
 
     /// Returns whether `master` holds a revision, or `None` if it did not respond.
     pub fn holds(&self, master: MasterId, tree: TreeKind, commit: ObjectId) -> Option<bool> {
-        self.inventories.get(&master).map(|answer| answer.held.contains(&(tree, commit)))
+        self.inventories.get(&master).map(|inventory| inventory.held.contains(&(tree, commit)))
     }
 
     /// Returns how many revisions `master` is missing, with its errors. Returns `None` if it did
@@ -106,7 +106,7 @@ impl Survey {
     }
 
     fn is_lost(&self, revision: &(TreeKind, ObjectId)) -> bool {
-        self.inventories.values().all(|answer| !answer.held.contains(revision))
+        self.inventories.values().all(|inventory| !inventory.held.contains(revision))
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
     /// Returns a survey of two usable revisions, in which master 1 holds `held[0]`, master 2 holds
     /// `held[1]`, and so on.
     fn survey(held: &[&[(TreeKind, ObjectId)]]) -> Survey {
-        let answers = held.iter().map(|held| MasterInventory {
+        let inventories = held.iter().map(|held| MasterInventory {
             held: held.iter().copied().collect(),
             ..MasterInventory::default()
         });
@@ -143,7 +143,7 @@ mod tests {
             usable: [CURRENT, EARLIER].into(),
             current: [("files/base".to_owned(), CURRENT)].into(),
             needed: [CURRENT.1].into(),
-            inventories: (1..).map(MasterId).zip(answers).collect(),
+            inventories: (1..).map(MasterId).zip(inventories).collect(),
         }
     }
 

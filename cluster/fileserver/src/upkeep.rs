@@ -23,12 +23,12 @@ const COLLECT_EVERY: Duration = Duration::from_secs(600);
 /// The minimum pause after a garbage collection, as a multiple of the time that it took.
 const COLLECT_REST_FACTOR: u32 = 100;
 
-/// The growth of a repository, in bytes, that triggers a garbage collection even if no revision was
-/// released.
+/// The growth of a git repository, in bytes, that triggers a garbage collection even if no revision
+/// has become obsolete.
 const GROWTH_BYTES: u64 = REPOSITORY_BYTES_MAX / 10;
 
 /// The interval between routine verifications of a repository. They detect silent corruption in a
-/// copy that nobody reads but that other masters rely on.
+/// copy that is never read but that other masters rely on.
 const VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// The minimum pause after a verification, as a multiple of the time that it took.
@@ -41,8 +41,8 @@ pub(crate) async fn run(local: Arc<LocalTree>) {
     futures::future::join(cleanup_loop(&local), verify_loop(&local)).await;
 }
 
-/// Periodically releases unneeded revisions and collects garbage. Starts once this master is in
-/// contact with a quorum, and never returns.
+/// Periodically unpins the file revisions that are no longer needed, and collects garbage in the
+/// git repository. Starts once this master is in contact with a quorum, and never returns.
 async fn cleanup_loop(local: &LocalTree) {
     while !local.consensus.quorum().fresh {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -93,7 +93,8 @@ impl GarbageCollector {
             return Ok(());
         }
 
-        // Cap the first baseline, so that a repository that is already large gets collected.
+        // `self.size_bytes` is the baseline: the size after the last collection. Cap the first
+        // baseline, so that a repository that is already large gets collected.
         let size_bytes = size().await?;
         if self.size_bytes == 0 {
             self.size_bytes = size_bytes.min(REPOSITORY_BYTES_MAX / 2);
@@ -122,6 +123,8 @@ impl GarbageCollector {
         let Ok(_no_write) = local.collecting.try_write() else { return Ok(()) };
         let began = now();
         let collected = local.with_repository(|repository| repository.collect_garbage()).await;
+
+        // The longer the collection took, the longer the pause.
         self.not_before =
             now() + COLLECT_EVERY.max(now().saturating_sub(began) * COLLECT_REST_FACTOR);
         collected?;
@@ -142,11 +145,11 @@ impl GarbageCollector {
     }
 }
 
-/// Releases the held revisions that are neither usable nor offered, and returns whether there were
-/// any.
+/// Unpins the file revisions that are neither listed in the replicated state nor about to be
+/// proposed, so that they can be garbage-collected. Returns whether there were any.
 ///
-/// Releases nothing until the log's time has passed `not_before`, or while a backup, an offer or a
-/// download is in progress.
+/// Unpins nothing until the log's time has passed `not_before`, or while a backup, a download or a
+/// request to store a revision is in progress.
 async fn release_unneeded(
     local: &LocalTree,
     not_before: LogicalTime,

@@ -63,8 +63,9 @@ pub(crate) async fn change_master_list(
     install_planned_list(replica).await
 }
 
-/// Obtains the signature for the planned master list and installs the list. Does nothing if no list
-/// is planned.
+/// Has a majority of the masters sign the planned master list, and then installs the list. A
+/// planned list is one that has been committed to the log but is still unsigned. Does nothing if
+/// there is none.
 ///
 /// Fails if signing or the proposal fails, unless another master has installed the list in the
 /// meantime.

@@ -38,8 +38,8 @@ pub struct NewCluster {
     /// The certificate authority of this cluster and its predecessors, with its complete private
     /// key.
     pub authority: Authority,
-    /// The sharing number under which this master stores the CA key. It must be higher than that of
-    /// every earlier split of the key into shares.
+    /// The number under which this master stores the CA key. Each split of the CA key into shares
+    /// is called a sharing and is numbered. This number must be higher than all earlier ones.
     pub sharing: u64,
     /// The CA's X.509 certificate, in PEM format.
     pub ca_certificate_pem: String,
@@ -54,8 +54,8 @@ pub struct NewCluster {
 }
 
 impl NewCluster {
-    /// Builds the master's credentials and the `ForceNewCluster` proposal to append to its log.
-    /// Writes nothing.
+    /// Builds the credentials of the only master of a restored or recovered cluster, and the
+    /// `ForceNewCluster` proposal to append to its log. Writes nothing.
     ///
     /// Fails if the master's TLS certificate cannot be issued, or if a certificate cannot be
     /// parsed.
@@ -102,7 +102,9 @@ impl NewCluster {
         let master_list = authority.sign_master_list(&master_list);
         let tls_certificate_pem = authority.tls_certificate_pem(master, &public_key, &endpoints)?;
 
-        // Build the command that switches the replicated state to the new cluster.
+        // Build the command that switches the replicated state to the new cluster. `recover` uses
+        // the CA's key to make the stored secrets readable with the new state secret, the key that
+        // encrypts them.
         let force_new_cluster = MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem: ca_certificate_pem.clone(),
@@ -120,6 +122,8 @@ impl NewCluster {
             actor: None,
         };
 
+        // As the only master, this one holds the CA's whole key as its share. `sharing` is that
+        // share's number.
         let credentials = Credentials {
             cluster,
             master,
@@ -144,8 +148,9 @@ impl NewCluster {
     }
 }
 
-/// Returns whether `master_list` is one that [`NewCluster`] created for `master`. Such a list
-/// contains only that master, and is the first version of a generation above 1.
+/// Returns whether `master_list` results from forcing a new cluster on `master`, after a restore or
+/// the loss of all other masters. Such a list contains only that master, and is the first version
+/// of a generation above 1.
 pub fn is_forced_master_list(master_list: &MasterList, master: MasterId) -> bool {
     let [only] = master_list.masters.as_slice() else { return false };
     only.id == master && master_list.version == 1 && master_list.generation > 1

@@ -35,11 +35,12 @@ use tokio_util::sync::CancellationToken;
 /// a JSON object.
 pub(crate) const APPLIED_FILE: &str = "applied-settings.json";
 
-/// The largest such file that is read, in bytes. It holds a handful of short values.
+/// The maximum size of [`APPLIED_FILE`] that is read, in bytes. The file holds a handful of short
+/// values.
 const APPLIED_BYTES_MAX: u64 = 64 * 1024;
 
-/// The time that one attempt waits for a majority to confirm that this master's settings are
-/// current.
+/// The timeout of one attempt to have a majority confirm that this master's copy of the cluster
+/// settings is current.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause before the next attempt while there is no quorum. It is short because minions may be
@@ -91,11 +92,15 @@ pub fn plan_change(
 
     // Some settings must also fit the current masters.
     match name {
+        // `timing` is the set of Raft timeouts in effect. It is derived from `profile`.
         "timing" => {
             let reason =
                 "the timing follows the setting profile: set that to auto, lan, metro or geo";
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
+
+        // A fixed profile must suit the measured latency. With `auto`, the measurement selects the
+        // timing.
         "profile" => match changed.profile.fixed() {
             Some(profile) => tasks::check_profile(consensus, &master_list, profile)
                 .map_err(|unfit| InvalidSetting::Unsuitable(unfit.to_string()))?,
@@ -122,8 +127,11 @@ pub fn plan_change(
     Ok(commands)
 }
 
-/// Returns the values that a starting master must write to the cluster, given those that it has
-/// `applied` before.
+/// Returns the settings that a starting master must write to the cluster: the `configured` values
+/// that differ from those it has `applied` before.
+///
+/// `auto_accept: false` is included whenever it is configured, and also if `auto_accept: true` was
+/// removed from the configuration.
 fn changes(configured: &ConfiguredSettings, applied: &ConfiguredSettings) -> ConfiguredSettings {
     let mut changes = configured.clone();
     changes.retain(|name, value| applied.get(name) != Some(value));
@@ -157,7 +165,8 @@ enum SettingWriteError {
     Rejected(String),
 }
 
-/// The task that writes a starting master's edited keys to the cluster.
+/// The task that writes the settings that were edited in a starting master's configuration file to
+/// the replicated cluster settings.
 pub struct Applier {
     configured: ConfiguredSettings,
     /// The content of [`APPLIED_FILE`].
@@ -171,8 +180,8 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// Compares `configured` with what this master has applied before. Without a readable record,
-    /// every key counts as new.
+    /// Creates the task by comparing the `configured` settings with those that [`APPLIED_FILE`] in
+    /// `data_dir` records as applied. If that file is unreadable, every setting counts as new.
     pub fn new(configured: ConfiguredSettings, disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         let path = data_dir.join(APPLIED_FILE);
         let record = disk.read(&path, APPLIED_BYTES_MAX).ok().flatten();
@@ -199,8 +208,11 @@ impl Applier {
         Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
     }
 
-    /// Warns of configured values that the cluster overrides, and writes the pending values. Waits
-    /// for a quorum.
+    /// Applies the cluster settings from this master's configuration file. `self.applied` holds
+    /// those written earlier, and `self.pending` the new and edited ones.
+    ///
+    /// Waits for a quorum, warns of configured settings that were later overridden in the cluster,
+    /// and writes the pending settings to the cluster.
     pub async fn run(mut self, consensus: Consensus) {
         if self.configured.is_empty() && self.applied.is_empty() {
             return;
@@ -300,6 +312,7 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
             }
         }
 
+        // Catch up with the log, so that the loop sees an operator's change.
         confirm(consensus).await;
     }
 }
@@ -330,8 +343,8 @@ async fn try_write(
     Ok(())
 }
 
-/// A listener that closes every connection until minions are allowed. A minion then tries another
-/// master, or tries again.
+/// A listener for minions that closes every connection until `minions_allowed` is cancelled. A
+/// rejected minion tries another master, or tries again.
 struct GuardedListener {
     listener: Box<dyn Listener>,
     minions_allowed: CancellationToken,

@@ -43,8 +43,12 @@ pub async fn run(
         AuditDestination::Syslog(_) => "audit-syslog.cursor",
     });
     let target = destination.clone();
+
+    // The cursor file holds the position of the last exported entry, as a decimal number. If it
+    // is missing or unreadable, the export starts from the beginning.
+    let cursor_bytes_max = 32;
     let stored_cursor = disk
-        .read(&cursor, 32)
+        .read(&cursor, cursor_bytes_max)
         .ok()
         .flatten()
         .and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok());

@@ -34,16 +34,18 @@ const FAST_PROBE_ROUNDS: u32 = 20;
 /// The time after which a master that has not responded to a probe counts as unreachable.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The interval between two tick entries while jobs are open. A job stops accepting minions at most
-/// this long after its deadline.
+/// The interval between two ticks (log entries that only advance logical time) while jobs are open.
+/// A job stops accepting minions at most this long after its deadline.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time after which pending expiry work counts as overdue. It is longer than the interval
-/// between idle ticks, so overdue work means that one tick could not handle everything.
+/// The time after which the expiry of old data counts as overdue.
+///
+/// Ticks (log entries that advance logical time) trigger expiry. Even an idle leader writes them
+/// more often than this, so overdue work means that one tick could not handle everything.
 const OVERDUE_AFTER: Duration = Duration::from_secs(75);
 
-/// The number of tick intervals between two tick entries while no job is open. Idle ticks only
-/// enforce retention, which is not urgent.
+/// The number of [`TICK_INTERVAL`]s between two ticks (log entries that only advance logical time)
+/// while no job is open. These ticks only expire old data, which is not urgent.
 const TICK_IDLE_SWEEPS: u32 = 60;
 
 /// Spawns a master's background tasks on `tasks`. They run until `stop` is cancelled.
@@ -54,12 +56,15 @@ pub fn start(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) {
+    // Probe the other masters, advance the replicated clock, and confirm reads with the leader.
     tasks.spawn(run_until_stopped(
         stop.clone(),
         probe_periodically(consensus.clone(), Arc::clone(credentials)),
     ));
     tasks.spawn(run_until_stopped(stop.clone(), tick_periodically(consensus.clone())));
     tasks.spawn(run_until_stopped(stop.clone(), consensus.clone().run_confirmations()));
+
+    // Compare state hashes between the masters, and keep the use of the disk bounded.
     tasks.spawn(run_until_stopped(
         stop.clone(),
         saltern_consensus::integrity::run_hash_comparison(consensus.clone()),
@@ -72,10 +77,15 @@ pub fn start(
         stop.clone(),
         saltern_consensus::upkeep::run_space_reclamation(consensus.clone()),
     ));
+
+    // Raise the cluster's feature level (the version of the features in use) when the masters
+    // support it.
     tasks.spawn(run_until_stopped(
         stop.clone(),
         saltern_consensus::feature_level::run_level_upgrades(consensus.clone()),
     ));
+
+    // On the leader, manage Raft's timing, the leader's region and the membership.
     tasks.spawn(run_until_stopped(
         stop.clone(),
         saltern_members::regions::tasks::run_leader_tasks(consensus.clone()),
@@ -84,6 +94,9 @@ pub fn start(
         stop.clone(),
         sweep::run(consensus.clone(), files.clone(), Arc::clone(credentials)),
     ));
+
+    // Keep this master's copy of the key for stored secrets current, and log its progress in
+    // catching up.
     tasks.spawn(run_until_stopped(
         stop.clone(),
         secrets::keep_current(consensus.clone(), Arc::clone(credentials)),
@@ -206,11 +219,11 @@ async fn probe(consensus: &Consensus, credentials: &Credentials, id: MasterId) {
 /// Periodically proposes tick entries while this master is the leader. Applying a tick advances
 /// logical time, which triggers expiry and retention. Never returns.
 async fn tick_periodically(consensus: Consensus) {
-    let mut sweep: u32 = 0;
+    let mut round: u32 = 0;
     loop {
         consensus.next_period(TICK_INTERVAL).await;
-        sweep = sweep.wrapping_add(1);
-        let due = consensus.tables().needs_ticks() || sweep.is_multiple_of(TICK_IDLE_SWEEPS);
+        round = round.wrapping_add(1);
+        let due = consensus.tables().needs_ticks() || round.is_multiple_of(TICK_IDLE_SWEEPS);
         if is_active_leader(&consensus)
             && (due || is_overdue(&consensus))
             && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await
@@ -220,8 +233,8 @@ async fn tick_periodically(consensus: Consensus) {
     }
 }
 
-/// Returns whether expiry work is overdue, which happens when more was due than one tick can
-/// handle.
+/// Returns whether the expiry of old data is overdue. This happens when more was due than one tick
+/// (a log entry that advances logical time) can handle.
 fn is_overdue(consensus: &Consensus) -> bool {
     // Ignore read errors here. Corrupt rows stop this master through another path.
     let due = consensus.tables().next_due().ok().flatten();

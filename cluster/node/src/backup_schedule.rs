@@ -42,7 +42,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The file name suffix of finished backups.
 const SUFFIX: &str = ".archive";
 
-/// The marker in a backup's file name that precedes the number of environments whose files are
+/// The marker in a backup's file name that precedes the number of Salt environments whose files are
 /// missing from the backup.
 const INCOMPLETE_MARKER: &str = "-lacks-";
 
@@ -119,7 +119,7 @@ impl BackupSchedule {
     /// failure. Never returns.
     async fn run(&self, files: Files, credentials: Arc<Credentials>) {
         // Count the interval from the newest existing backup, so that frequent restarts do not
-        // cause more frequent backups.
+        // cause more frequent backups. If there is none, begin at once.
         let age = newest_backup(&self.plan.dir, credentials.cluster)
             .ok()
             .flatten()
@@ -130,6 +130,9 @@ impl BackupSchedule {
             let pause = match self.make_backup(&files, &credentials).await {
                 Ok(written) => {
                     tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
+
+                    // Record the result. A backup is incomplete if it lacks the current files of
+                    // some environments.
                     let mut results = self.results.lock();
                     let previously_missing = results
                         .newest
@@ -182,7 +185,7 @@ impl BackupSchedule {
     /// Returns the status of the backups of `cluster` for operators. It combines the contents of
     /// the backup directory with the results of this process.
     pub fn status(&self, cluster: ClusterId) -> BackupStatus {
-        let (backup, kept) = match list_backups(&self.plan.dir, cluster) {
+        let (backup, backup_count) = match list_backups(&self.plan.dir, cluster) {
             Ok(names) => {
                 (newest_backup(&self.plan.dir, cluster).ok().flatten(), names.len() as u64)
             }
@@ -199,7 +202,7 @@ impl BackupSchedule {
             time: results.newest.map(|written| written.time),
             bytes: backup.map_or(0, |backup| backup.bytes),
             age_seconds: age.map(|age| age.as_secs()),
-            kept,
+            kept: backup_count,
             failure: results.failure.clone(),
         }
     }
@@ -369,7 +372,7 @@ mod tests {
             [name(ours, LogIndex(9)), name(ours, LogIndex(100))]
         );
         assert_eq!(
-            newest_backup(home.path(), ours).expect("read").map(|found| found.name),
+            newest_backup(home.path(), ours).expect("read").map(|backup| backup.name),
             Some(name(ours, LogIndex(100)))
         );
     }

@@ -8,7 +8,7 @@
 //!   node              starts and stops the parts
 //!   service           routes each request from another master to the part that handles it
 //!   background        the background tasks that every master runs
-//!   core_watch        logs changes of leader and quorum
+//!   raft_watch        logs changes of leader and quorum
 //!   audit_export      copies the audit log to a file or to syslog
 //!   backup_schedule   makes periodic backups
 //! ```

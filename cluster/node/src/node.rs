@@ -78,13 +78,15 @@ pub struct NodeConfig {
     /// Whether the cluster's timing profile overrides the timing in `group`, once this master has
     /// the cluster's settings.
     pub follows_profile: bool,
-    /// The cluster settings that the configuration sets. See [`saltern_members::settings`].
+    /// The cluster-wide settings that this master's configuration file sets. Edited values are
+    /// written to the cluster at start-up.
     pub configured_settings: ConfiguredSettings,
     /// The settings for monitoring free disk space. `None` disables the monitoring, for a disk
     /// without a size.
     pub disk_watch: Option<DiskWatch>,
-    /// The handle for fault drills. The clock and the transports in the node's dependencies must be
-    /// wrapped with the same handle. It is `None` in the simulation, which injects its own faults.
+    /// The handle through which an operator's drill injects faults into this master. The clock and
+    /// the transports in the node's dependencies must be wrapped with the same handle. It is `None`
+    /// in the simulation, which injects its own faults.
     pub drill: Option<Drill>,
     /// The newest feature level that this master claims to support. This is the level of the build,
     /// unless a test simulates an older version.
@@ -120,8 +122,9 @@ pub struct Dependencies {
     pub raft_runtime: Option<Handle>,
     /// A separate runtime for minion sessions and publishing, or `None` to use the current runtime.
     pub sessions_runtime: Option<Handle>,
-    /// The maximum number of connections that the transport to minions accepts on one port. Standby
-    /// sessions are closed as this limit is approached.
+    /// The maximum number of connections that the transport to minions accepts on one port. As this
+    /// limit is approached, standby sessions (the spare connections of minions that use another
+    /// master) are closed.
     pub connections_max: u64,
 }
 
@@ -145,7 +148,7 @@ pub struct Node {
     pub credentials: Arc<Credentials>,
     /// The transport to minions, the clock, the entropy source and access to small files.
     pub io: Io,
-    /// The handle for fault drills, or `None` in the simulation.
+    /// The handle through which an operator's drill injects faults, or `None` in the simulation.
     pub drill: Option<Drill>,
     /// The cluster settings that this master's configuration sets.
     pub configured_settings: ConfiguredSettings,
@@ -169,21 +172,22 @@ impl Node {
     /// not start, or the bootstrap command is not committed.
     pub async fn start(
         config: NodeConfig,
-        edges: Dependencies,
+        dependencies: Dependencies,
         credentials: Arc<Credentials>,
         bootstrap: Option<Proposal>,
     ) -> Result<Self, StartError> {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
+
+        // Raft and the mesh (the connections between masters) have their own token, so that they
+        // can be stopped separately.
         let core_stop = CancellationToken::new();
 
         // Start the stores, the Raft group and the mesh server.
-        let starting = start_group(&config, &edges, &credentials, &tasks, &core_stop);
+        let starting = start_group(&config, &dependencies, &credentials, &tasks, &core_stop);
         let (group, service, mesh, health) =
-            in_runtime(edges.raft_runtime.as_ref(), starting).await?;
-        let Dependencies {
-            io, repositories, sessions_runtime: sessions_on, connections_max, ..
-        } = edges;
+            in_runtime(dependencies.raft_runtime.as_ref(), starting).await?;
+        let Dependencies { io, repositories, sessions_runtime, connections_max, .. } = dependencies;
         let consensus = Consensus::new(
             credentials.master,
             Arc::clone(&credentials.shares),
@@ -230,6 +234,8 @@ impl Node {
         tasks.spawn(watch_core(consensus.clone(), stop.clone()));
         tasks.spawn(consensus.clone().run_freshness_checks(stop.clone()));
         background::start(&consensus, &files, &credentials, &tasks, &stop);
+
+        // A drill is a fault-injection exercise. Its tasks run only if this master permits drills.
         if let Some(drill) = config.drill.clone() {
             tasks.spawn(drill.expire_faults(stop.clone()));
         }
@@ -262,17 +268,18 @@ impl Node {
             &stop,
         );
 
-        // Open the two ports for minions: the fan-out and the sessions.
+        // Open the two ports for minions: the fan-out (the broadcast channel) and the sessions.
         let fanout = io.transport.fanout(&config.bind.fanout).await?;
         let identity = (*credentials.identity).clone();
         let publisher =
             Publisher::new(fanout, credentials.master, identity, Arc::clone(&io.entropy));
         let publisher = SharedPublisher::new(publisher);
         let listener =
-            in_runtime(sessions_on.as_ref(), io.transport.listen(&config.bind.session)).await?;
+            in_runtime(sessions_runtime.as_ref(), io.transport.listen(&config.bind.session))
+                .await?;
 
-        // Apply the cluster settings from the configuration file. The applier also guards the
-        // session port.
+        // Write the cluster settings from the configuration file to the cluster. Minions are kept
+        // out until a configured `auto_accept: false` is in effect.
         let applier = Applier::new(
             config.configured_settings.clone(),
             Arc::clone(&io.disk),
@@ -282,7 +289,7 @@ impl Node {
         tasks.spawn(stop.clone().run_until_cancelled_owned(applier.run(consensus.clone())));
 
         // Accept minion sessions and publish jobs to them.
-        let parts = SessionsDependencies {
+        let sessions_dependencies = SessionsDependencies {
             replica: Arc::clone(&replica),
             io: io.clone(),
             publisher: publisher.clone(),
@@ -307,9 +314,9 @@ impl Node {
 
         let sessions = {
             // Enter the sessions' runtime, so that all tasks spawned from here run on it.
-            let _runtime_guard = sessions_on.as_ref().map(Handle::enter);
+            let _runtime_guard = sessions_runtime.as_ref().map(Handle::enter);
 
-            let sessions = Sessions::start(parts, listener, &tasks, stop.clone());
+            let sessions = Sessions::start(sessions_dependencies, listener, &tasks, stop.clone());
             publish::start(
                 Arc::clone(&replica),
                 io.clone(),
@@ -489,36 +496,36 @@ async fn in_runtime<T>(runtime: Option<&Handle>, work: impl Future<Output = T>) 
 /// to them, and the health status of the stores.
 async fn start_group(
     config: &NodeConfig,
-    edges: &Dependencies,
+    dependencies: &Dependencies,
     credentials: &Credentials,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<(Group, Arc<MasterService>, Arc<Mesh>, StoreHealth), StartError> {
-    let engine = Arc::clone(&edges.engine);
-    let Stores { log, tables: tables, snapshots, health } =
-        Stores::open(engine, &config.data_dir, edges.flush)?;
+    let engine = Arc::clone(&dependencies.engine);
+    let Stores { log, tables, snapshots, health } =
+        Stores::open(engine, &config.data_dir, dependencies.flush)?;
     let snapshots = Arc::new(snapshots);
     let master_list = newest_master_list(tables.master_list(), credentials)?;
 
     // If Raft has its own runtime, urgent mesh traffic runs there and all other traffic elsewhere.
-    let service_runtime = edges.disk_work.runtime().cloned();
-    let runtimes = edges
+    let service_runtime = dependencies.disk_work.runtime().cloned();
+    let runtimes = dependencies
         .raft_runtime
         .clone()
         .zip(service_runtime.clone())
         .map(|(urgent, others)| MeshRuntimes { urgent, others });
-    let mesh = Mesh::with_runtimes(Arc::clone(&edges.mesh), runtimes);
+    let mesh = Mesh::with_runtimes(Arc::clone(&dependencies.mesh), runtimes);
     mesh.update_addresses(&master_list);
 
     let machine = Machine::new(
         tables,
         snapshots,
-        edges.disk_work.clone(),
+        dependencies.disk_work.clone(),
         start_disk_watch(config, credentials, tasks, stop)?,
     );
 
     // Once the tables contain a cluster, its timing profile overrides the configured timing.
-    let clock = Arc::clone(&edges.io.clock);
+    let clock = Arc::clone(&dependencies.io.clock);
     let mut group = config.group.clone();
     if config.follows_profile && machine.tables().cluster().is_some() {
         group.set_timing(machine.tables().settings().timing.timing());
@@ -537,8 +544,15 @@ async fn start_group(
     let service = Arc::new(MasterService::new(raft, config.configured_settings.clone()));
     service.admit(master_list.masters.iter().map(|master| master.id).collect());
     let mesh_service: Arc<dyn MeshService> = Arc::clone(&service) as Arc<dyn MeshService>;
-    serve(&*edges.mesh, &config.bind.mesh, mesh_service, service_runtime, tasks, stop.clone())
-        .await?;
+    serve(
+        &*dependencies.mesh,
+        &config.bind.mesh,
+        mesh_service,
+        service_runtime,
+        tasks,
+        stop.clone(),
+    )
+    .await?;
     Ok((group, service, mesh, health))
 }
 
@@ -557,14 +571,14 @@ fn start_disk_watch(
     let name = credentials.name.clone();
     let dir = config.data_dir.clone();
     let quota = config.drill.as_ref().map(Drill::quota);
-    let watched = SpaceMonitorConfig {
+    let monitor_config = SpaceMonitorConfig {
         master: credentials.master,
         name,
         dir: dir.clone(),
         reserve_bytes,
         quota,
     };
-    let watching = SpaceMonitor::watch(watched, stop.clone());
+    let watching = SpaceMonitor::watch(monitor_config, stop.clone());
     let (space, monitor_task) =
         watching.map_err(|source| StoreError::Directory { path: dir, source })?;
     tasks.spawn(monitor_task);
@@ -586,8 +600,9 @@ fn newest_master_list(
         .map_err(|error| invalid(&error))?
         .into_inner();
 
-    // After a practice restore, the tables hold the previous generation's master list, which a
-    // different CA signed. Ignore it instead of failing to verify it.
+    // After a practice restore (one without the root key, which creates a new CA), the tables hold
+    // the previous generation's master list, which the old CA signed. Ignore it instead of failing
+    // to verify it.
     let is_older_generation = |stored: &Signed<MasterList>| {
         stored
             .decode_unverified()
@@ -604,14 +619,14 @@ fn newest_master_list(
 /// command. Both steps are safe to repeat.
 async fn bootstrap_cluster(
     consensus: &Consensus,
-    mesh: &Address,
+    mesh_address: &Address,
     bootstrap: Proposal,
 ) -> Result<(), StartError> {
     if consensus.tables().cluster().is_some() {
         return Ok(());
     }
 
-    consensus.group().bootstrap(consensus.id(), mesh).await?;
+    consensus.group().bootstrap(consensus.id(), mesh_address).await?;
     let request = bootstrap.request.unwrap_or(RequestId::from_bytes([0; 16]));
     let propose = consensus.propose(ProposeRequest::control(bootstrap.command).with_id(request));
     let committed = match tokio::time::timeout(BOOTSTRAP_TIMEOUT, propose).await {
@@ -675,8 +690,9 @@ impl MasterListFile {
     }
 }
 
-/// Applies each new master list to the mesh's addresses and to the set of admitted masters, and
-/// saves it next to the credentials. Runs until `stop` is cancelled.
+/// Watches the replicated state for new master lists. For each one, updates the addresses of the
+/// other masters and the set of masters whose requests are accepted, and saves the list next to the
+/// credentials. Runs until `stop` is cancelled.
 ///
 /// A master list that is older than the known one is ignored. A master that replays a long log must
 /// keep talking to the masters that send that log.
@@ -690,7 +706,8 @@ async fn follow_master_list(
 ) {
     let is_relevant =
         |effect: &Effect| matches!(effect, Effect::MasterList { .. } | Effect::SnapshotInstalled);
-    let mut effects = consensus.group().machine().filtered_effects(is_relevant, 16);
+    let capacity = 16;
+    let mut effects = consensus.group().machine().filtered_effects(is_relevant, capacity);
 
     // Start with the list in the tables. Entries replayed at start-up were applied before the
     // subscription, so they produce no effects here.
@@ -713,6 +730,8 @@ async fn follow_master_list(
                 }
                 known = Some(master_list);
             }
+
+            // The list is not newer than the known one.
             Ok(_) => {}
             Err(error) => tracing::error!(%error, "a master list was ignored"),
         }

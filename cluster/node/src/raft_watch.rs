@@ -29,6 +29,7 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
             return;
         }
 
+        // `fresh` means that this master was recently in contact with a majority.
         let quorum = consensus.quorum();
         let current = (quorum.fresh, quorum.leader, quorum.term);
         if previous == Some(current) {

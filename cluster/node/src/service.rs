@@ -150,6 +150,9 @@ impl MeshService for MasterService {
         masters.iter().any(|joined| joined.replaces == Some(master) && joined.state == joining)
     }
 
+    /// Handles one request from the master `from`, whose identity the connection has authenticated.
+    ///
+    /// A master that is not in the master list may only ask to rejoin.
     async fn handle_request(&self, from: MasterId, request: Request) -> Response {
         // Check admission for every message, because the connection may be older than the master
         // list that removed its master.
@@ -172,6 +175,8 @@ impl MeshService for MasterService {
 
         match request {
             Request::Raft(call) => self.raft.handle(from, call).await,
+            // A follower forwards a write to this leader. Bulk and control writes are queued in
+            // separate lanes.
             Request::Propose { mut proposal, bulk, deadline_ms } => {
                 if is_never_forwarded(&proposal.command) {
                     return refuse_forwarded(consensus, from, &proposal.command).await;
@@ -185,6 +190,8 @@ impl MeshService for MasterService {
                 Response::Proposed(consensus.propose_as_leader(*proposal, lane, timeout).await)
             }
             Request::ReadIndex => Response::ReadIndex(consensus.read_index_as_leader().await),
+            // A periodic health check. `room` is the disk space, and `runs` is the set of Raft
+            // timeouts in use.
             Request::Probe => Response::Probe {
                 wall_unix_micros: consensus.clock().wall_unix_micros(),
                 sessions: presence.sessions_of(consensus.id()).unwrap_or(0),
@@ -200,11 +207,15 @@ impl MeshService for MasterService {
                 lost_share: consensus.signer().lost_share(consensus.id()),
                 configured: self.configured.clone(),
             },
+            // The peer reports which minions are attached to it.
             Request::Presence(update) => Response::Presence(presence.handle_update(from, update)),
+            // The peer has taken itself out of service because its data is damaged.
             Request::Quarantined(cause) => {
                 consensus.quarantines().handle_notice(from, cause, consensus.clock().monotonic());
                 Response::Done
             }
+
+            // A master that lost its data asks for a new id.
             Request::Rejoin(request) => {
                 let granted = match grant::validate_rejoin(consensus, from, &request) {
                     Ok(applicant) => grant::issue(consensus, credentials, &applicant, None).await,
@@ -221,16 +232,22 @@ impl MeshService for MasterService {
                 };
                 Response::Rejoined(granted.map(|(grant, _)| Granted(Box::new(grant))))
             }
+
+            // A master that starts without data asks whether the cluster relies on data of its own.
             Request::Known { master } => {
                 Response::Known(wiped::cluster_relies_on(consensus, master).await)
             }
             Request::HandOver { to } => {
                 Response::HandingOver(change::transfer_own_leadership(consensus, to).await)
             }
+
+            // The leader distributes a new state secret, the key that encrypts secrets in the
+            // replicated state.
             Request::KeepSecret { epoch, secret } => or_failed(
                 secrets::accept_secret(consensus, credentials, from, epoch, &secret.0).await,
                 |()| Response::Done,
             ),
+            // Ask some of this master's minions to move to another master.
             Request::Dispatch { minions, to } => match self.sessions.get() {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is starting".into()),
@@ -239,10 +256,12 @@ impl MeshService for MasterService {
                 or_failed(files.handle_peer_request(from, request).await, Response::Files)
             }
             Request::PillarSettings => Response::PillarSettings(pillar.settings_digest()),
+            // The peer lacks the current state secret.
             Request::StateSecret => or_failed(
                 secrets::secret_for_peer(consensus, credentials, from).await,
                 Response::StateSecret,
             ),
+            // Threshold signing with the CA's key takes two rounds.
             Request::BeginSignature => {
                 or_failed(signing::begin_signature(consensus, from), Response::SignatureBegun)
             }
@@ -250,6 +269,9 @@ impl MeshService for MasterService {
                 signing::finish_signature(consensus, from, &finish).await,
                 Response::SignaturePart,
             ),
+            // The remaining requests split the CA's key into new shares. Each current holder (a
+            // dealer) commits to its contribution and sends one part to each new holder, which
+            // forms its share from the parts.
             Request::CommitToSharing { from: in_force, sharing: next } => or_failed(
                 sharing::make_dealer_commitment(consensus, in_force, &next).await,
                 Response::DealerCommitment,

@@ -38,7 +38,8 @@ impl BridgePool {
         Self { config, clock, idle: Mutex::default() }
     }
 
-    /// Creates a bridge with the configured Python and limits.
+    /// Creates a handle to a Python process for stock Salt, with the configured interpreter and
+    /// limits.
     fn new_bridge(&self) -> Bridge {
         let settings = saltern_bridge::Settings {
             python: self.config.python.clone(),

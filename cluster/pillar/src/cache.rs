@@ -16,15 +16,17 @@ use zeroize::Zeroizing;
 /// The maximum total size of the cache, in bytes. This holds 10,000 pillars of typical size.
 const CACHE_BYTES_MAX: usize = 256 << 20;
 
-/// The maximum number of cache entries per minion. A minion needs several, because its jobs fetch
-/// their pillars concurrently while targeting and push checks use other revisions.
+/// The maximum number of cached pillars per minion. A minion needs several, because its jobs fetch
+/// their pillars concurrently, while targeting and the checks of pushed files render other
+/// revisions of the pillar tree.
 const ENTRIES_PER_MINION_MAX: usize = 8;
 
-/// The age at which an entry is dropped when a newer one is added for the same minion. It is longer
-/// than the transfer of a pillar to the minion takes.
+/// The age at which a cached pillar is dropped when a newer one is added for the same minion. It is
+/// longer than the transfer of a pillar to the minion takes.
 const SUPERSEDED_RETENTION: Duration = Duration::from_secs(300);
 
-/// The estimated memory for recording one file read, in bytes, not counting the path.
+/// The estimated memory for recording that a cached pillar read one file, in bytes, not counting
+/// the path.
 const READ_OVERHEAD_BYTES: usize = 128;
 
 /// The files and other data that a pillar rendering has read. They determine whether the cached
@@ -80,10 +82,10 @@ impl CacheEntry {
             || self.result.is_ok()
                 && self.revisions.keys().eq(snapshot.revisions.keys())
                 && files.iter().all(|((environment, path), id)| {
-                    snapshot.file_id(environment, path).is_ok_and(|now| now == *id)
+                    snapshot.file_id(environment, path).is_ok_and(|current| current == *id)
                 })
                 && lists.iter().all(|(environment, digest)| {
-                    snapshot.list(environment).is_ok_and(|now| digest_of(&now) == *digest)
+                    snapshot.list(environment).is_ok_and(|current| digest_of(&current) == *digest)
                 })
     }
 

@@ -65,8 +65,8 @@ impl RenderError {
         Self::Broken { cause: cause.into(), place: None, is_public: true }
     }
 
-    /// Creates the error for a source outside the pillar tree, such as an `ext_pillar`. Only admins
-    /// may see its message.
+    /// Creates the error for a source outside the pillar tree, such as an `ext_pillar`. `place`
+    /// names that source. Only admins may see `cause`, in which `secrets` are masked.
     pub(crate) fn of_source(place: &str, cause: &str, secrets: &Secrets) -> Self {
         Self::Broken {
             cause: sanitize_message(cause, secrets),

@@ -34,6 +34,8 @@ pub(crate) fn read(
         ExtPillarSource::Command(_) if id.starts_with('-') => {
             return Err(format!("the id {id} would be read as an option"));
         }
+
+        // Run the command line with `%s` replaced by the minion id, and parse its output.
         ExtPillarSource::Command(line) => {
             let output = host
                 .wait_for(|programs| programs.stdout(&mut shell(&line.replace("%s", id)), &[]))?;
@@ -41,9 +43,11 @@ pub(crate) fn read(
         }
         ExtPillarSource::Http(http) => parse(name, &download(host, http)?)?,
         ExtPillarSource::Vault(path) => from_vault(host, path, pillar)?,
+        // Run one of Salt's own `ext_pillar` modules in Python.
         ExtPillarSource::Module(arguments) => {
             let request = Request::ExtPillar { name, arguments };
-            from_json(&host.call_salt(&host.minion(pillar), &request)?, false)
+            let ordered = false;
+            from_json(&host.call_salt(&host.minion(pillar), &request)?, ordered)
         }
     };
 
@@ -176,7 +180,8 @@ fn from_vault(
         _ => vault_get(host, vault, &path)?,
     };
 
-    let value = from_json(&data, false);
+    let ordered = false;
+    let value = from_json(&data, ordered);
     match nesting_key.as_deref() {
         Some(key) if !data.is_null() => Ok(map_of([(key, value)])),
         _ => Ok(value),

@@ -40,13 +40,14 @@ const STACK_BYTES: usize = 32 << 20;
 /// `ACTIVE_RENDERINGS_MAX` of them compute at a time, while the others wait for external sources.
 pub(crate) const RENDERINGS_MAX: usize = 64;
 
-/// The maximum number of renderings that compute at a time, each holding a permit. This is also
-/// the number of worker processes, and the limit on concurrent cache lookups.
+/// The maximum number of pillar renderings that compute at a time, not counting those that wait for
+/// external sources. This is also the number of worker processes, and the limit on concurrent cache
+/// lookups.
 pub(crate) const ACTIVE_RENDERINGS_MAX: usize = 8;
 
-/// The maximum number of concurrent renderings for all push checks and `doctor` runs together. With
-/// a slow template, these renderings outlast their requests. The limit keeps the other half of the
-/// workers free for minions.
+/// The maximum number of concurrent pillar renderings that try out pushed files or serve
+/// `saltern doctor`. With a slow template, these renderings outlast their requests. The limit keeps
+/// the other half of the workers free for minions.
 pub(crate) const CHECKS_MAX: usize = ACTIVE_RENDERINGS_MAX / 2;
 
 /// The handle for rendering pillars on this master. It is cheap to clone, and starts no thread or
@@ -72,14 +73,14 @@ impl Pillars {
     pub fn new(config: PillarConfig, files: Files, ring: Arc<Keyring>, io: Io) -> Self {
         let master =
             Arc::new(PillarMaster::new(config, files, ring, io, Programs(Handle::current())));
-        let [threads, turns, lookups] =
+        let [threads, active, lookups] =
             [RENDERINGS_MAX, ACTIVE_RENDERINGS_MAX, ACTIVE_RENDERINGS_MAX]
                 .map(|max| Arc::new(Semaphore::new(max)));
         Self {
             master,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             threads,
-            active: turns,
+            active,
             lookups,
             minion_locks: Arc::default(),
         }
@@ -141,14 +142,14 @@ impl Pillars {
     /// A cache hit does not wait for the renderings of other minions.
     pub(crate) async fn get_or_render(
         &self,
-        order: RenderRequest,
+        request: RenderRequest,
         request_id: u64,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
-        let minion_permit = self.minion_lock(&order.minion).acquire_owned().await.ok();
-        match self.look_up(order.clone(), request_id).await? {
-            Some(found) => Ok(found),
+        let minion_permit = self.minion_lock(&request.minion).acquire_owned().await.ok();
+        match self.look_up(request.clone(), request_id).await? {
+            Some(cached) => Ok(cached),
             None => {
-                self.queue(minion_permit, order, move |rendering| {
+                self.queue(minion_permit, request, move |rendering| {
                     rendering.cached_or_render(Some(request_id))
                 })
                 .await
@@ -160,13 +161,14 @@ impl Pillars {
     /// otherwise.
     pub(crate) async fn look_up(
         &self,
-        order: RenderRequest,
+        request: RenderRequest,
         request_id: u64,
     ) -> Result<Option<Arc<EncodedPillar>>, RenderError> {
         let master = Arc::clone(&self.master);
         let lookup = Arc::clone(&self.lookups).acquire_owned().await.ok();
         let look_up = move || {
-            Rendering::prepare(&master, order, RenderPermit::new(lookup))?.look_up(Some(request_id))
+            Rendering::prepare(&master, request, RenderPermit::new(lookup))?
+                .look_up(Some(request_id))
         };
         self.master
             .files
@@ -183,12 +185,12 @@ impl Pillars {
     /// work is skipped if the caller has dropped this future by then.
     pub(crate) async fn with_rendering<T: Send + 'static>(
         &self,
-        order: RenderRequest,
+        request: RenderRequest,
         work: impl FnOnce(Rendering) -> Result<T, RenderError> + Send + 'static,
     ) -> Result<T, RenderError> {
-        let minion_permit = self.minion_lock(&order.minion).acquire_owned().await.ok();
+        let minion_permit = self.minion_lock(&request.minion).acquire_owned().await.ok();
         let (caller, _caller_alive) = oneshot::channel::<()>();
-        self.queue(minion_permit, order, move |rendering| {
+        self.queue(minion_permit, request, move |rendering| {
             if caller.is_closed() {
                 Err(temporary_error("its caller has left"))
             } else {
@@ -198,18 +200,21 @@ impl Pillars {
         .await
     }
 
-    /// Waits for the permits to render, then prepares a rendering of `order` and runs `work` with
-    /// it on a new thread. `minion_permit` is held until the work is done.
+    /// Waits until the limits on threads and on computing renderings allow one more. Then collects
+    /// the inputs for `request` and runs `work` with them on a new thread.
+    ///
+    /// `minion_permit` limits the minion to one rendering at a time, and is held until the work is
+    /// done.
     async fn queue<T: Send + 'static>(
         &self,
         minion_permit: Option<OwnedSemaphorePermit>,
-        order: RenderRequest,
+        request: RenderRequest,
         work: impl FnOnce(Rendering) -> Result<T, RenderError> + Send + 'static,
     ) -> Result<T, RenderError> {
         if self.master.files.consensus().group().machine().disk_work().runtime().is_none() {
-            // The simulation has no runtime, and its clocks work only on its single thread. Run the
-            // work inline.
-            return work(Rendering::prepare(&self.master, order, RenderPermit::new(None))?);
+            // The deterministic simulation has no Tokio runtime, and its clocks work only on its
+            // single thread. Run the work inline.
+            return work(Rendering::prepare(&self.master, request, RenderPermit::new(None))?);
         }
 
         // A weak reference lets the master close its tables while renderings are still queued.
@@ -220,6 +225,8 @@ impl Pillars {
         let active = Arc::clone(&self.active);
         let (result_sender, result_receiver) = oneshot::channel();
         let start = self.master.programs.0.spawn(async move {
+            // Take one permit for a thread, which is held until the work ends, and one for
+            // computing.
             let permits = (minion_permit, threads.acquire_owned().await);
             let render_permit = RenderPermit::new(active.acquire_owned().await.ok());
             let master =
@@ -228,7 +235,7 @@ impl Pillars {
                 let _permits = permits;
                 // Sending fails if the caller has given up, which is fine.
                 let _ = result_sender
-                    .send(Rendering::prepare(&master, order, render_permit).and_then(work));
+                    .send(Rendering::prepare(&master, request, render_permit).and_then(work));
             };
 
             std::thread::Builder::new()
@@ -239,7 +246,8 @@ impl Pillars {
                 .map_err(temporary_error)
         });
 
-        // The sender is dropped without a result only if the thread panics.
+        // Wait until the thread has started, and then for its result. The sender is dropped without
+        // a result only if the thread panics.
         start.await.map_err(temporary_error)??;
         result_receiver.await.unwrap_or_else(|_| {
             Err(RenderError::public_error("the renderer has crashed: see the master's log"))

@@ -68,6 +68,7 @@ pub(crate) struct RenderHost {
     pub inputs: RenderInputs,
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
+    /// The permit under the limit on renderings that compute at the same time.
     pub turn: RenderPermit,
     /// The master's single permit for a large decoded pillar, held once this rendering has such a
     /// pillar in memory.
@@ -84,8 +85,8 @@ impl RenderHost {
         self.reads.lock().volatile = true;
     }
 
-    /// Calls `run`, which waits for the program of an external source. Other renderings may use
-    /// this rendering's permit in the meantime.
+    /// Calls `run`, which waits for an external program such as `curl`. Meanwhile this rendering
+    /// does not count against the limit on renderings that compute at the same time.
     pub(crate) fn wait_for<T>(&self, run: impl FnOnce(&Programs) -> T) -> T {
         self.turn.yield_during(&self.master.programs.0, || run(&self.master.programs))
     }
@@ -134,7 +135,8 @@ impl RenderHost {
         options
     }
 
-    /// Sends `request` to stock Salt in a Python process, and marks the pillar as volatile.
+    /// Sends `request` to stock Salt in a Python process, and marks the pillar as volatile, so that
+    /// later jobs do not take it from the cache.
     pub(crate) fn call_salt(
         &self,
         minion: &Minion,
@@ -236,15 +238,20 @@ impl RenderHost {
         })
     }
 
-    /// Runs an execution function that a pillar template calls, if masters allow it.
+    /// Runs an execution function that a pillar template calls, if masters allow it. Marks the
+    /// rendering as volatile, because its result then depends on more than the pillar files.
     fn run_function(&self, call: Invocation) -> Result<Value, String> {
         self.mark_volatile();
         let path = || argument(&call, 0, "path").map(Path::new);
         match call.function.as_str() {
+            // The number is the position of `mine.get`'s first argument. With `saltutil.runner`,
+            // the runner's name comes before it.
             "mine.get" => self.mine_get(&call, 0),
             "saltutil.runner" if argument(&call, 0, "name")? == "mine.get" => {
                 self.mine_get(&call, 1)
             }
+
+            // A bridged function is run by Salt's own Python code. It is given an empty pillar.
             function if self.is_bridged(function) => {
                 let reply = self.call_salt_from_template(
                     &self.minion(&map_of::<&str>([])),
@@ -252,6 +259,8 @@ impl RenderHost {
                 )?;
                 Ok(reply["value"].clone())
             }
+
+            // All remaining functions access the master's host, which must be enabled.
             function if !HOST_FUNCTIONS.contains(&function) => {
                 Err("it is not built in on masters".into())
             }
@@ -275,6 +284,7 @@ impl RenderHost {
 }
 
 impl MasterAccess for RenderHost {
+    /// Answers one request from the worker that renders a minion's pillar templates.
     fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String> {
         Ok(match request {
             WorkerRequest::Read { environment, path } => self
@@ -282,6 +292,7 @@ impl MasterAccess for RenderHost {
                 .read(&environment, &path)
                 .map_err(error_message)?
                 .map_or(MasterResponse::Value(Value::Null), MasterResponse::Bytes),
+            // Record the listing, so that the cache notices when it changes.
             WorkerRequest::List { environment } => {
                 let paths = self.snapshot.list(&environment).map_err(error_message)?;
                 self.reads.lock().lists.insert(environment, digest_of(&paths));
@@ -291,6 +302,7 @@ impl MasterAccess for RenderHost {
                 MasterResponse::Value(self.has_function(&function).into())
             }
             WorkerRequest::Call(call) => MasterResponse::Value(self.run_function(call)?),
+            // An SLS file in a format that only Salt's own Python renderers handle.
             WorkerRequest::Foreign { environment, sls, path, source, data } => {
                 let [grains, pillar, options, names] = data.each_ref().map(unpack);
                 let sls = SlsSource {
@@ -314,10 +326,14 @@ impl MasterAccess for RenderHost {
                 self.log(&level, &message);
                 MasterResponse::Value(Value::Null)
             }
+
+            // Register texts as secret, so that they are masked in messages.
             WorkerRequest::Hide(texts) => {
                 self.secrets.hide(texts);
                 MasterResponse::Value(Value::Null)
             }
+
+            // Decrypt a GPG message or a SOPS file with the master's keys.
             WorkerRequest::Gpg(message) => {
                 MasterResponse::Bytes(self.master.decrypter.gpg(&message)?)
             }

@@ -29,19 +29,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// The time for which a check renders pillars. It is short because a push or `saltern doctor` waits
-/// for the result.
+/// The time for which pillars are rendered in order to find errors in the pillar tree. It is short
+/// because a push or `saltern doctor` waits for the result.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time that another master has to report the digest of its pillar settings.
 const SETTINGS_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The maximum number of distinct errors that a check reports.
+/// The maximum number of distinct pillar rendering errors that are reported after a push or by
+/// `saltern doctor`.
 const ERRORS_MAX: usize = 20;
 
 impl Pillars {
-    /// Returns the ordinals of the minions in `scope` that match a target with pillar terms. A
-    /// minion that has never reported its grains has no pillar, so no pillar term matches it.
+    /// Returns the ordinals (dense numeric ids) of the minions in `scope` that match a target with
+    /// pillar terms. A minion that has never reported its grains has no pillar, so no pillar term
+    /// matches it.
     ///
     /// Expensive matching runs on `workers` and counts against the share of `caller`.
     ///
@@ -90,7 +92,7 @@ impl Pillars {
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
 
-        let order = RenderRequest::of_admin(
+        let request = RenderRequest::of_admin(
             minion,
             &self.current_revisions().await.map_err(to_admin_error)?,
             environment.as_ref(),
@@ -100,7 +102,7 @@ impl Pillars {
             key.as_deref().unwrap_or("")
         );
         let view = self
-            .with_rendering(order, move |rendering| view(&rendering, key.as_deref()))
+            .with_rendering(request, move |rendering| view(&rendering, key.as_deref()))
             .await
             .map_err(to_admin_error)?;
         view.ok_or_else(|| ApiError::new(ApiErrorCode::NotFound, absent))
@@ -126,9 +128,10 @@ impl Pillars {
             // only for an admin. Other users must not run their templates on the secrets of minions
             // that `base` does not assign to them.
             if for_admin && errors.is_empty() {
-                errors = self.render_all(&revisions, Some(environment), true).await.errors;
+                errors = self.render_all(&revisions, Some(environment), for_admin).await.errors;
             }
 
+            // Warn that this top file takes effect only if an admin selects the environment.
             errors.push(format!(
                 "this top.sls counts only with pillarenv={environment} of an admin: \
                  name {environment} in that of base, or see pillar_merge_top_files"
@@ -181,7 +184,7 @@ impl Pillars {
     /// Returns the environments whose top file is ignored unless an admin selects them with
     /// `pillarenv`.
     ///
-    /// An environment is left out if it has no top file, or if the top file of `base_top` has a section
+    /// An environment is left out if it has no top file, or if the top file of `base` has a section
     /// for it. Returns an empty list if the files cannot be read.
     async fn ignored_top_files(&self, revisions: &Revisions) -> Vec<String> {
         let mut environments = self.master.unmerged_environments(revisions);
@@ -196,6 +199,8 @@ impl Pillars {
             environments.retain(|environment| {
                 matches!(snapshot.file_id(environment, TOP_FILE), Ok(Some(_)))
             });
+
+            // A section of the top file begins with an unindented `<environment>:`.
             let base_top =
                 String::from_utf8(snapshot.read(BASE, TOP_FILE).ok()?.unwrap_or_default()).ok()?;
             environments.retain(|environment| {
@@ -244,6 +249,8 @@ impl Pillars {
         );
         let is_match = target.matches(minion, &grains, Value::Null).await?;
         if is_match.is_none() && has_reported_grains(&grains) {
+            // Match again with the pillar, in which secrets are masked. If the result is still
+            // open, the target compares a secret value, and may only test that its key exists.
             let pillar = self
                 .with_rendering(RenderRequest::plain(minion, revisions), |rendering| {
                     masked_pillar(&rendering)
@@ -279,9 +286,9 @@ impl Pillars {
             if !self.has_pillar(&minion) {
                 return None;
             }
-            let order = RenderRequest::of_admin(&minion, revisions, pillarenv);
+            let request = RenderRequest::of_admin(&minion, revisions, pillarenv);
             let permit = self.checks.clone().acquire_owned().await;
-            let rendered = self.with_rendering(order, move |rendering| {
+            let rendered = self.with_rendering(request, move |rendering| {
                 let _permit = permit;
                 rendering.cached_or_render(None)
             });
@@ -385,8 +392,8 @@ fn to_admin_error(error: RenderError) -> ApiError {
 
 /// Returns the minion's pillar with its secrets masked.
 ///
-/// A large pillar comes with the master's permit for large pillars. The caller must hold that
-/// permit until it drops the pillar.
+/// A master decodes only one large pillar at a time. A large pillar therefore comes with the permit
+/// for that, which the caller must hold until it drops the pillar.
 fn masked_pillar(
     rendering: &Rendering,
 ) -> Result<(Value, Option<OwnedSemaphorePermit>), RenderError> {
@@ -403,8 +410,8 @@ fn masked_pillar(
     Ok((data, permit))
 }
 
-/// Renders the pillar, or only its `key`, with origins and with secrets masked. Returns `None` if
-/// there is no such key.
+/// Renders the pillar, or only its `key`, with secrets masked and with the locations that set the
+/// value. Returns `None` if there is no such key.
 fn view(rendering: &Rendering, key: Option<&str>) -> Result<Option<PillarView>, RenderError> {
     let PillarBuilder { data, mut origins, .. } = rendering.render(key)?;
     let found = match key {

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The size in bytes up to which encoded data may be decoded without the permit. One encoded byte
-/// can decode to a value of 72 bytes.
+/// The size in bytes up to which an encoded pillar may be decoded without the master's single
+/// permit for large pillars. One encoded byte can decode to a value of 72 bytes.
 const SMALL_ENCODED_BYTES: usize = 256 << 10;
 
-/// The estimated memory in bytes up to which a decoded pillar may release the permit immediately.
+/// The estimated memory in bytes up to which a decoded pillar counts as small, so that its
+/// rendering releases the master's single permit for large pillars immediately.
 pub(crate) const SMALL_WEIGHT_BYTES: usize = 16 << 20;
 
 /// A semaphore with a single permit, which a rendering needs in order to decode a large pillar.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// A rendering's permit to compute. It can be released temporarily while the rendering waits.
+/// A pillar rendering's permit under the limit on renderings that compute at the same time. It can
+/// be released temporarily while the rendering waits for an external source.
 pub(crate) struct RenderPermit {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     /// The permit after `hold` was called. It stays here until the rendering finishes.

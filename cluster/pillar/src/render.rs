@@ -28,8 +28,9 @@ use std::time::Duration;
 /// such as commands or the mine. Jobs never reuse such a pillar.
 const VOLATILE_CACHE_TTL: Duration = Duration::from_secs(600);
 
-/// The memory use of a pillar, in bytes, above which its rendering keeps its permit while it waits
-/// for external sources. This limits how many such pillars are in memory at once.
+/// The memory use of a pillar, in bytes, above which its rendering still counts against the limit
+/// on computing renderings while it waits for external sources. This limits how many such pillars
+/// are in memory at once.
 const LIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// A request to render the pillar of one minion.
@@ -101,10 +102,13 @@ impl Rendering {
             minion,
             revisions,
             environment,
-            is_admin_environment: is_admin_environment,
-            job_pillar: job_pillar,
+            is_admin_environment,
+            job_pillar,
             grains,
         } = request;
+
+        // Use the grains of the request, or else the stored ones. Labels are assigned to a minion
+        // on the masters.
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported_grains(&grains) {
@@ -121,6 +125,7 @@ impl Rendering {
             unmerged.retain(|name| Some(name) != environment.as_ref());
         }
 
+        // An untrusted `pillarenv` may only reduce the minion's normal pillar, never add to it.
         let only_narrows =
             environment.is_some() && !is_admin_environment && !master.config.trusts_pillarenv;
         let inputs = RenderInputs {
@@ -173,10 +178,10 @@ impl Rendering {
             }
         };
         let entries = master.cache.lock().get(&inputs.minion);
-        let found = entries.iter().find(|entry| {
+        let cached = entries.iter().find(|entry| {
             entry.inputs == digest && is_reusable(entry) && entry.is_valid_for(snapshot)
         });
-        found.map(|entry| entry.result.clone()).transpose()
+        cached.map(|entry| entry.result.clone()).transpose()
     }
 
     /// Returns the pillar from the cache, or else renders and caches it. `request_id` identifies a
@@ -185,11 +190,13 @@ impl Rendering {
         &self,
         request_id: Option<u64>,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
-        if let Some(found) = self.look_up(request_id)? {
-            return Ok(found);
+        if let Some(cached) = self.look_up(request_id)? {
+            return Ok(cached);
         }
 
         let RenderHost { master, snapshot, inputs, reads, .. } = &*self.host;
+
+        // Render, note which files were read (for validating the cache entry), and encode the data.
         let result = self.render(None).and_then(|merged| {
             self.record_files_read(merged.files)?;
             let encoded = self.encode(merged.data)?;
@@ -214,8 +221,9 @@ impl Rendering {
         result
     }
 
-    /// Renders the pillar without using the cache. If `key` is given, the result also records where
-    /// the values of that key came from.
+    /// Renders the pillar without using the cache, from the tree (the pillar's SLS files) and the
+    /// external sources. If `key` is given, the result also records where the values of that key
+    /// came from.
     pub(crate) fn render<'a>(
         &'a self,
         key: Option<&'a str>,
@@ -223,7 +231,7 @@ impl Rendering {
         self.host.master.renderings.fetch_add(1, Ordering::Relaxed);
         self.host.secrets.set_named(self.host.inputs.secrets.clone());
 
-        let mut merging = PillarBuilder {
+        let mut builder = PillarBuilder {
             rendering: self,
             key,
             unnarrowed: None,
@@ -234,10 +242,10 @@ impl Rendering {
 
         // If `pillarenv` narrows the pillar, external sources must still see all environments.
         match self.unnarrowed_tree() {
-            Ok(tree) => merging.unnarrowed = tree,
+            Ok(tree) => builder.unnarrowed = tree,
             // An error in the requested environment is more useful to the reader than an error in
             // another environment.
-            Err(error) => return Err(merging.add_tree().err().unwrap_or(error)),
+            Err(error) => return Err(builder.add_tree().err().unwrap_or(error)),
         }
 
         // Merge the tree and the external sources in the configured order.
@@ -246,7 +254,7 @@ impl Rendering {
             steps.reverse();
         }
 
-        let merged = steps.iter().try_for_each(|step| step(&mut merging));
+        let merged = steps.iter().try_for_each(|step| step(&mut builder));
 
         // If the repository failed, the fault is this master's, and the result cannot be trusted.
         if self.host.snapshot.is_damaged() {
@@ -255,7 +263,7 @@ impl Rendering {
             ));
         }
 
-        merged.map(|()| merging)
+        merged.map(|()| builder)
     }
 
     /// Renders the pillar tree of all environments, if external sources must see that instead of
@@ -365,8 +373,9 @@ pub(crate) struct PillarBuilder<'a> {
     pub origins: Vec<PillarOrigin>,
     /// The paths that templates have read or looked for, by environment.
     files: BTreeMap<String, BTreeSet<String>>,
-    /// The packed pillar of all environments, which external sources see instead of `data`. See
-    /// [`Rendering::unnarrowed_tree`].
+    /// The packed pillar of all environments. If `pillarenv` narrows the pillar, external sources
+    /// see this instead of `data`, so that `pillarenv` cannot change the paths that they derive
+    /// from pillar keys.
     unnarrowed: Option<Json>,
     rendering: &'a Rendering,
     /// The pillar key whose origins are collected, if any.
@@ -408,9 +417,15 @@ impl PillarBuilder<'_> {
     }
 
     /// Reads each `ext_pillar` source in order and merges its data over the pillar so far.
+    ///
+    /// If a `pillarenv` restricts the pillar to one environment, `self.unnarrowed` holds the pillar
+    /// of all environments. The sources then get that one as their input, and their data is merged
+    /// into both.
     fn add_external(&mut self) -> Result<(), RenderError> {
         let host = &self.rendering.host;
         for (number, source) in (1..).zip(&host.master.config.external) {
+            // An external source may change at any time, which limits caching. `unpack` turns the
+            // stored form of the pillar into a template value.
             host.mark_volatile();
             let location = format!("ext_pillar {number} ({})", source.name);
             let current = unpack(&self.data);

@@ -33,10 +33,11 @@ const PENDING_AFTER: Duration = Duration::from_secs(3);
 
 impl Pillars {
     /// Returns the requested part of the encoded pillar of `minion`, or `PillarPart::PENDING` if
-    /// rendering takes long. `ordinal` is the number that the minion's session has authenticated.
+    /// rendering takes long. `ordinal` is the numeric id of the accepted minion key with which the
+    /// session authenticated.
     ///
-    /// Fails with `NotAccepted` if the id no longer belongs to `ordinal`, with `Busy` if the minion
-    /// should retry, and with `Invalid` if the pillar does not render.
+    /// Fails with `NotAccepted` if the minion id no longer belongs to `ordinal`, with `Busy` if the
+    /// minion should retry, and with `Invalid` if the pillar does not render.
     pub async fn serve(
         &self,
         minion: &MinionId,
@@ -82,8 +83,8 @@ impl Pillars {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
-        let order = self.build_request(minion, job.as_ref(), environment).await?;
-        let rendering = self.render_for_job(job.as_ref(), order, request_id);
+        let render_request = self.build_request(minion, job.as_ref(), environment).await?;
+        let rendering = self.render_for_job(job.as_ref(), render_request, request_id);
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
@@ -97,14 +98,15 @@ impl Pillars {
         Ok(PillarPart { digest: entry.digest.into(), len: entry.encoded.len() as u64, bytes })
     }
 
-    /// Builds the render request for `minion`. This decides which revisions to use, and whether the
-    /// `pillarenv` and the job's `pillar=` argument are trusted.
+    /// Builds the request to render the pillar of `minion`. This decides which Git revisions of the
+    /// pillar to use, and whether the `pillarenv` and the job's `pillar=` argument are trusted.
     async fn build_request(
         &self,
         minion: &MinionId,
         job: Option<&Job>,
         environment: Option<Environment>,
     ) -> Result<RenderRequest, RenderError> {
+        // A job may pin the revisions. Otherwise catch up with the log, to use the current ones.
         let job_revisions = job.and_then(|job| job.revisions.as_ref());
         if job_revisions.is_none() {
             self.catch_up().await?;
@@ -124,6 +126,7 @@ impl Pillars {
         let admins_environment = admin_job.and_then(|job| job.keywords.get("pillarenv")?.as_str());
         let is_admin_environment = admins_environment == environment.as_deref();
 
+        // Only an admin's job may pass `pillar=`, unless the configuration trusts all jobs.
         let trusted_job = if self.master.config.trusts_job_pillar { job } else { admin_job };
         let job_pillar = trusted_job
             .and_then(|job| job.keywords.get("pillar")?.as_object().cloned())
@@ -138,7 +141,7 @@ impl Pillars {
         })
     }
 
-    /// Renders `order`, which has the minion's current grains, for `job`.
+    /// Renders the pillar for `job`. `request` has the minion's current grains.
     ///
     /// If the pillar tree has changed since the job was opened, an admin may have corrected a top
     /// file. The minion must not exploit the old top file with grains that are newer than the job.
@@ -147,36 +150,39 @@ impl Pillars {
     async fn render_for_job(
         &self,
         job: Option<&Job>,
-        order: RenderRequest,
+        request: RenderRequest,
         request_id: u64,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
         // The current grains are safe if the job uses the current pillar tree.
         let tables = self.master.tables();
         let current = tables.revisions().pillar;
-        let Some(job) = job.filter(|job| job.revisions.is_some() && order.revisions != current)
+        let Some(job) = job.filter(|job| job.revisions.is_some() && request.revisions != current)
         else {
-            return self.get_or_render(order, request_id).await;
+            return self.get_or_render(request, request_id).await;
         };
 
         // They are also safe if they have not changed since the job's revisions were chosen.
-        let former_grains = tables.grains_at(&order.minion, self.revisions_chosen_at(job)?)?;
-        let mut current_grains = order.grains.clone().unwrap_or_default();
+        let former_grains = tables.grains_at(&request.minion, self.revisions_chosen_at(job)?)?;
+        let mut current_grains = request.grains.clone().unwrap_or_default();
         current_grains.shift_remove(LABELS_GRAIN);
         if former_grains.as_ref() == Some(&current_grains) {
-            return self.get_or_render(order, request_id).await;
+            return self.get_or_render(request, request_id).await;
         }
 
         // A job that sets a grain expects it to take effect. That is safe if no file that this
         // pillar reads has changed. In that case, the cached rendering of the current tree is also
         // valid for the job's revisions.
-        let at_current = RenderRequest { revisions: self.require(current).await?, ..order.clone() };
+        let at_current =
+            RenderRequest { revisions: self.require(current).await?, ..request.clone() };
         match self.get_or_render(at_current, request_id).await {
             Ok(newest) => {
-                let cached = self.look_up(order.clone(), request_id).await?;
+                let cached = self.look_up(request.clone(), request_id).await?;
                 if cached.is_some_and(|cached| cached.digest == newest.digest) {
                     return Ok(newest);
                 }
             }
+
+            // The current tree does not render, so it proves nothing. `Later` is a temporary error.
             Err(RenderError::Broken { .. }) => {}
             Err(temporary @ RenderError::Later(_)) => return Err(temporary),
         }
@@ -184,17 +190,17 @@ impl Pillars {
         // Otherwise, use the grains that the minion had when the revisions were chosen.
         if former_grains.is_some() {
             return self
-                .get_or_render(RenderRequest { grains: former_grains, ..order }, request_id)
+                .get_or_render(RenderRequest { grains: former_grains, ..request }, request_id)
                 .await;
         }
 
         // The former grains are unknown, so only a pillar that does not depend on grains is safe.
         // Render it with and without grains, and compare.
-        let only_id = Map::from_iter([("id".to_owned(), order.minion.as_str().into())]);
+        let only_id = Map::from_iter([("id".to_owned(), request.minion.as_str().into())]);
         let without_grains = self
-            .get_or_render(RenderRequest { grains: Some(only_id), ..order.clone() }, request_id)
+            .get_or_render(RenderRequest { grains: Some(only_id), ..request.clone() }, request_id)
             .await;
-        match (without_grains, self.get_or_render(order, request_id).await) {
+        match (without_grains, self.get_or_render(request, request_id).await) {
             (Ok(without), Ok(with)) if without.digest == with.digest => Ok(without),
             (Err(temporary @ RenderError::Later(_)), _)
             | (_, Err(temporary @ RenderError::Later(_))) => Err(temporary),

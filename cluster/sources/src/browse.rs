@@ -81,10 +81,10 @@ impl Browser<'_> {
         let must_exist = !path.is_empty() && after.is_empty();
 
         let top = path.clone();
-        let found = self
+        let page = self
             .read(&[commit], move |repository| list_page(repository, commit, &top, &after))
             .await?;
-        if found.is_empty() && must_exist { Err(self.no_file(&path)) } else { Ok(found) }
+        if page.is_empty() && must_exist { Err(self.no_file(&path)) } else { Ok(page) }
     }
 
     /// Opens the file `path` in the revision whose id begins with `at`, or in the current revision.
@@ -105,16 +105,15 @@ impl Browser<'_> {
         let find_id_and_size = move |repository: &Arc<dyn Repository>| {
             let entry = View::open(Arc::clone(repository), commit)?.entry(&file_path)?;
             let Some(file) = entry.filter(|entry| entry.kind.is_file()) else { return Ok(None) };
-            Ok(Some((
-                file.id,
-                repository.infos(&[file.id])?[0].ok_or(RepositoryError::Missing(file.id))?.size,
-            )))
+            let info = repository.infos(&[file.id])?[0].ok_or(RepositoryError::Missing(file.id))?;
+            Ok(Some((file.id, info.size)))
         };
 
         let (id, size) =
             self.read(&[commit], find_id_and_size).await?.ok_or_else(|| self.no_file(path))?;
 
-        // The copy streams the blob through a pipe, and holds a read slot until it ends.
+        // The copy streams the blob through a pipe, and counts against the limit on concurrent
+        // reads until it ends.
         let slot = self.sources.acquire_read_slot(&self.reader, self.tree).await?;
         let (content, writer) = tokio::io::duplex(256 * 1024);
 
@@ -297,7 +296,7 @@ fn diff_page(
     let mut page_bytes = 0;
     let mut diffs_bytes = 0;
     for path in paths {
-        // Directories have no size, and are treated as absent.
+        // Look the path up in both revisions. Directories have no size, and are treated as absent.
         let [old, new] = [older.as_ref(), Some(&newer)]
             .map(|all| all?.view(path).filter(|file| file.size.is_some()));
         if old == new {

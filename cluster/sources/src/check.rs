@@ -1,5 +1,5 @@
-//! Builds a new revision from its layers and checks it before it is offered to the other masters.
-//! Only files that changed are read.
+//! Builds a new revision from the files of all its sources (one commit, or layer, per source) and
+//! checks it before it is replicated to the other masters. Only files that changed are read.
 
 use saltern_pillar::Pillars;
 use saltern_repository::layer::{self, Checked};
@@ -12,7 +12,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of errors or warnings of one kind that are reported.
+/// The maximum number of errors or warnings of one kind that are reported about a new file
+/// revision.
 pub(crate) const FINDINGS_MAX: usize = 20;
 
 /// The first bytes of a Git LFS pointer file, and the range of its size in bytes.
@@ -26,11 +27,11 @@ const SLS_BYTES_MAX: u64 = 128 * 1024;
 /// warning, so that a push cannot occupy a worker for hours.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The inputs for building and checking a new revision.
+/// The inputs for building and checking a new revision of an environment's files.
 pub(crate) struct Candidate {
-    /// All sources of the new revision, in overlay order.
+    /// All file sources of the new revision. If several have the same path, the earliest wins.
     pub(crate) sources: Vec<Source>,
-    /// The kind of the sources that changed.
+    /// The kind of the file sources that changed, such as a git push or `file_roots`.
     pub(crate) changed: SourceKind,
     /// The environment's current revision, if this master holds it.
     pub(crate) current: Option<ObjectId>,
@@ -100,8 +101,11 @@ impl BuiltRevision {
 }
 
 impl Candidate {
-    /// Overlays the layers into a revision, stores it, and checks it against the size limits of a
-    /// tree. At most two file listings are in memory at a time.
+    /// Merges the files of all sources (pushes, watched directories and Git remotes) into a
+    /// revision, stores it, and checks it against the size limits of a file tree. At most two file
+    /// listings are in memory at a time.
+    ///
+    /// `self.changed` is the kind of source that has changed.
     pub(crate) fn build(
         self,
         repository: &Arc<dyn Repository>,
@@ -111,8 +115,8 @@ impl Candidate {
         let changed_layers = self.sources.iter().filter(|source| source.kind == self.changed);
         let changed_layers: Vec<_> = changed_layers.map(|source| source.layer).collect();
 
-        // Check the new layers first, because the overlay assumes that each layer is within the
-        // limits.
+        // Each source's files are one commit, called a layer. Check the new layers first, because
+        // the overlay assumes that each layer is within the limits.
         if all_layers.len() > 1 {
             for layer in &changed_layers {
                 layer::check(&open(*layer)?)?;
@@ -133,8 +137,9 @@ impl Candidate {
 
         // Warn about files of the changed sources that another source overrides.
         if !changed_layers.is_empty() && changed_layers.len() < all_layers.len() {
-            let changed_layers = open(overlay(&**repository, &changed_layers)?)?.list_uncached()?;
-            let hidden = changed_layers.iter().filter(|(path, entry)| {
+            let changed_listing =
+                open(overlay(&**repository, &changed_layers)?)?.list_uncached()?;
+            let hidden = changed_listing.iter().filter(|(path, entry)| {
                 entry.kind.is_file() && checked.listing.get(*path) != Some(entry)
             });
             let warn = |(path, _)| {

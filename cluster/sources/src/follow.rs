@@ -24,8 +24,8 @@ use tokio_util::task::TaskTracker;
 /// them. This is also the minimum pause between two fetches.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval at which orphaned sources are checked again while there are any. A source is
-/// orphaned if it is still served but is no longer in this master's configuration.
+/// The interval at which orphaned file sources are checked again while there are any. A directory
+/// or git remote is orphaned if it is still served but is no longer in this master's configuration.
 const ORPHANS_EVERY: Duration = Duration::from_secs(5);
 
 /// The watchers of the directories and git remotes in this master's configuration.
@@ -41,8 +41,9 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// Starts one task for each environment with watched directories, one for all git remotes, and
-    /// one that reports orphaned sources.
+    /// Starts following the configured sources of files and pillar: one task for each environment
+    /// with watched directories, and one for all git remotes. Another task reports orphans, which
+    /// are sources that are still served but no longer configured.
     ///
     /// The paths in `private` are never published, even if a watched directory contains them.
     pub fn start(
@@ -205,9 +206,9 @@ impl Followers {
         all
     }
 
-    /// Reports orphaned sources, which this master should follow but no longer has in its
-    /// configuration. Checks at startup and after each election, and periodically while there are
-    /// any.
+    /// Reports orphaned file sources: directories and git remotes that are still served, but that
+    /// this master no longer has in its configuration. Checks at startup and after each election,
+    /// and periodically while there are any.
     async fn report_orphans(self: Arc<Self>) {
         let report = |tree| self.report(tree, "configuration", self.orphans(tree)).len();
         let mut elections = self.sources.consensus().group().leader_changes();
@@ -240,6 +241,7 @@ impl Followers {
                         && !config.roots(tree).contains_key(&record.name)
                 }
                 SourceKind::Remote => config.remotes(tree).is_empty(),
+                // These sources are uploaded by users, and never appear in the configuration.
                 SourceKind::Push | SourceKind::Directory => false,
             };
 

@@ -1,5 +1,5 @@
-//! Publishes new layers as the current revision of an environment. Every kind of source goes
-//! through this module, which also checks permissions and limits concurrent work.
+//! Publishes the new files of a source as the current revision of an environment. Every kind of
+//! file source goes through this module, which also checks permissions and limits concurrent work.
 
 use crate::accounts::Accounts;
 use crate::check::{Candidate, FINDINGS_MAX};
@@ -21,24 +21,24 @@ use std::time::Duration;
 /// The longest time to wait for a majority to confirm that this master is up to date.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of attempts to publish a change. An attempt is repeated if a source of
-/// another kind changed the environment meanwhile.
+/// The maximum number of attempts to publish changed files. An attempt is repeated if another kind
+/// of file source, such as a git remote during a push, changed the environment meanwhile.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// The maximum number of concurrent pushes, and separately of concurrent reads. Each one runs git
-/// processes.
+/// The maximum number of concurrent file pushes, and separately of concurrent reads by operators.
+/// Each one runs git processes.
 const TRANSFERS_MAX: usize = 4;
 
-/// The maximum number of transfers that one caller may have waiting for a slot, and the longest
-/// time that each waits.
+/// The maximum number of file pushes or reads that one caller may have queued for their turn, and
+/// the longest time that each waits.
 const WAITING_MAX: (usize, Duration) = (32, Duration::from_secs(30));
 
-/// The maximum number of concurrent walks through an entire tree. Each may use about 100 MiB of
-/// memory.
+/// The maximum number of concurrent walks through all files of a revision. Each may use about 100
+/// MiB of memory.
 const WALKS_MAX: usize = 2;
 
-/// The maximum number of tree walks that one caller may have waiting for a slot. The master itself
-/// may need one for each watched environment of both trees.
+/// The maximum number of walks through a revision's files that one caller may have queued. The
+/// master itself may need one for each watched environment of the file tree and the pillar tree.
 const WALKS_WAITING_MAX: usize = 4 * ENVIRONMENTS_MAX;
 
 /// The state that all file sources of a master share: the repositories, the configuration, and the
@@ -64,7 +64,7 @@ pub struct Pusher {
     pub grant: Grant,
 }
 
-/// A request to replace all sources of one kind in one environment.
+/// A request to replace all file sources of one kind, such as all git remotes, in one environment.
 pub(crate) struct SourceChange {
     pub(crate) tree: TreeKind,
     pub(crate) environment: Environment,
@@ -80,7 +80,7 @@ pub(crate) struct SourceChange {
     pub(crate) forced: bool,
     /// The operator who made the change, or `None` if this master found it in a configured source.
     pub(crate) actor: Option<Actor>,
-    /// Warnings about files that were left out of the layers.
+    /// Warnings about files that were left out when the new sources were imported.
     pub(crate) notes: Vec<String>,
 }
 
@@ -108,8 +108,8 @@ impl Sources {
         })
     }
 
-    /// Removes all sources of one kind from an environment. If the request names no kind, removes
-    /// the entire environment.
+    /// Removes all file sources of one kind, such as all git remotes, from an environment. If the
+    /// request names no kind, removes the entire environment.
     ///
     /// Fails with `Forbidden` unless `pusher` may force a push to the environment, and with
     /// `NotFound` if it does not exist. Also fails if the change conflicts with another or cannot
@@ -120,7 +120,8 @@ impl Sources {
         request: RemoveSources,
     ) -> Result<PushResult, ApiError> {
         let RemoveSources { tree, environment, source } = request;
-        self.require_push_permission(pusher, tree, &environment, true).await?;
+        let force = true;
+        self.require_push_permission(pusher, tree, &environment, force).await?;
         self.confirm().await?;
 
         let current =
@@ -139,13 +140,13 @@ impl Sources {
 
         // Removing one kind is a change that replaces its sources with none.
         let _writing = self.files.block_collection(tree).await;
-        let seen = self.sources_of_kind(tree, &environment, kind);
+        let expected = self.sources_of_kind(tree, &environment, kind);
         let subject = format!("removed the source {}", kind.as_str());
         self.publish(SourceChange {
             tree,
             environment,
             kind,
-            expected: seen,
+            expected,
             sources: Vec::new(),
             subject,
             forced: true,
@@ -155,11 +156,11 @@ impl Sources {
         .await
     }
 
-    /// Applies `change` to the environment's sources and makes the result the current revision.
-    /// Retries if a source of another kind changed the environment meanwhile.
+    /// Applies `change` to the environment's file sources and makes the result the current
+    /// revision. Retries if a source of another kind changed the environment meanwhile.
     ///
     /// The caller must have held the guard from [`Files::block_collection`] since before it wrote
-    /// the layers.
+    /// the new sources' git objects.
     ///
     /// Fails with `Conflict` if sources of the same kind were changed meanwhile, with `Invalid` if
     /// the revision fails its checks, or if it cannot be replicated and committed.
@@ -217,9 +218,11 @@ impl Sources {
                     });
                 }
                 Ok(()) => held_current = Some(current.commit),
-                // The change brings every layer, so the current revision is not needed.
+                // The change brings the files of every source, so the current revision is not
+                // needed.
                 Err(_) if sources == change.sources => {}
-                // No master has the revision, but it can be rebuilt if all layers are here.
+                // No master has the revision, but it can be rebuilt if every source's files are
+                // here.
                 Err(_) if self.is_lost(tree, &environment).await => {
                     self.require_layers(tree, &sources).await?
                 }
@@ -277,8 +280,9 @@ impl Sources {
             > voters.len() / 2
     }
 
-    /// Fails unless this master has the layer of each of `sources`. A revision that all masters
-    /// have lost can only be rebuilt after each of its sources has been sent to this master again.
+    /// Fails unless this master has the commit (layer) that holds the files of each of `sources`. A
+    /// revision that all masters have lost can only be rebuilt after each of its sources has been
+    /// sent to this master again.
     async fn require_layers(&self, tree: TreeKind, sources: &[Source]) -> Result<(), ApiError> {
         let layers: Vec<_> = sources.iter().map(|source| source.layer).collect();
         let missing =
@@ -318,8 +322,8 @@ impl Sources {
         Err(ApiError::new(ApiErrorCode::Forbidden, denied.to_string()))
     }
 
-    /// Waits for a slot for one push. Fails with `Busy` if the wait is too long or `pusher` has too
-    /// many pushes waiting.
+    /// Waits until the limit on concurrent pushes allows one more. Fails with `Busy` if the wait is
+    /// too long or `pusher` has too many pushes waiting.
     pub(crate) async fn acquire_push_slot(&self, pusher: &Pusher) -> Result<WorkSlot, ApiError> {
         acquire_transfer_slot(&self.pushes, pusher).await
     }
@@ -358,8 +362,9 @@ impl Sources {
         Err(ApiError::new(ApiErrorCode::Forbidden, message))
     }
 
-    /// Waits for a slot in which `actor` may walk through an entire tree. `None` stands for this
-    /// master itself. The wait needs no timeout, because every walk has a deadline.
+    /// Waits until the limit on concurrent walks through all files of a revision allows one more
+    /// for `actor`. `None` stands for this master itself. The wait needs no timeout, because every
+    /// walk has a deadline.
     ///
     /// Fails with `Busy` if `actor` has too many walks waiting.
     pub(crate) async fn acquire_walk_slot(
@@ -369,8 +374,9 @@ impl Sources {
         self.walks.enter(actor.map_or("", |actor| &actor.name)).await.ok_or_else(busy)
     }
 
-    /// Waits for a walk slot of `actor`, then runs `work` on the repository. Use this for work that
-    /// walks through an entire tree.
+    /// Runs `work`, which walks through all files of a revision, on the repository of `tree`. First
+    /// waits until the limit on concurrent walks allows one more for `actor`, or for this master
+    /// itself if that is `None`.
     pub(crate) async fn walk<T: Send + 'static>(
         &self,
         tree: TreeKind,
@@ -441,7 +447,7 @@ impl Sources {
 }
 
 impl SourceChange {
-    /// Returns all sources of the environment after this change, in overlay order.
+    /// Returns all file sources of the environment after this change, highest precedence first.
     ///
     /// Fails with `Conflict` if the current sources of this kind are neither the expected ones nor
     /// already the new ones.

@@ -17,11 +17,12 @@ use saltern_wire::files::{Environment, TreeKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which the directories must stay unchanged before a change is published.
+/// The time for which the watched `file_roots` or `pillar_roots` must stay unchanged before a
+/// change is published.
 const SETTLE_TIME: Duration = Duration::from_millis(300);
 
-/// The number of consecutive differing scans after which the directories are reported as constantly
-/// changing.
+/// The number of consecutive differing scans after which the watched directories are reported as
+/// constantly changing.
 const UNSETTLED_SCANS_MAX: usize = 30;
 
 /// The minimum pause between two scans of the watched directories.
@@ -97,12 +98,15 @@ impl RootsWatcher {
         // valid.
         if let Some(last) = self.last.as_ref().filter(|last| last.scans == scans) {
             match &last.outcome {
+                // The last attempt succeeded, and what it published is still current and available.
                 Ok(published)
                     if *published == current_sources
                         && !sources.is_lost(self.tree, &self.environment).await =>
                 {
                     return Ok(());
                 }
+
+                // The same content was rejected recently. Do not check it again yet.
                 Err(failure)
                     if failure.code == ApiErrorCode::Invalid && now < last.at + RETRY_AFTER =>
                 {
@@ -184,7 +188,7 @@ impl RootsWatcher {
         Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
     }
 
-    /// Stores each scanned directory as a layer and publishes the layers in place of
+    /// Stores each scanned directory as a git commit (a layer) and publishes these in place of
     /// `current_sources`. Returns the new sources.
     async fn publish(
         &mut self,
@@ -194,6 +198,9 @@ impl RootsWatcher {
     ) -> Result<Vec<Source>, ApiError> {
         let tree = self.tree;
         let kind = SourceKind::Roots;
+
+        // Refuse to replace published files with nothing, because a file system may just be
+        // unmounted.
         self.require_mounted(scans, &current_sources)?;
         if scans.iter().all(Scan::is_empty) {
             return if current_sources.is_empty() {
@@ -229,8 +236,8 @@ impl RootsWatcher {
         Ok(layers)
     }
 
-    /// Stores the files of `self.dirs[index]`, as listed in `scan`, in the repository as a layer.
-    /// Returns the source that describes the layer.
+    /// Stores the files of `self.dirs[index]`, as listed in `scan`, in the repository as a git
+    /// commit (a layer). Returns the source record that points to that commit.
     async fn store_layer(
         &mut self,
         sources: &Sources,
@@ -266,6 +273,7 @@ impl RootsWatcher {
             sources.with_repository(tree, move |repository| repository.missing(&ids)).await?;
         SpaceAllowance::of(sources, tree, None).await?.require(hashed.bytes_of(&missing))?;
 
+        // The rank decides which source wins if several have the same path.
         let name = dir.path.display().to_string();
         let rank = sources.config.rank(tree, kind, index);
         let layer = sources

@@ -24,19 +24,20 @@ pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(180);
 const PART_BYTES: u64 = 256 * 1024;
 
 /// The size in bytes of a push that even a full repository accepts. This is needed because old
-/// revisions are only released when new ones are pushed.
+/// revisions can only be garbage-collected after new ones are pushed.
 const SMALL_PUSH_BYTES: u64 = 1 << 20;
 
-/// The fraction of a repository that is reserved for admins and configured sources, as a divisor.
+/// The divisor of a repository's capacity that gives the space reserved for admins and for
+/// configured directories and remotes. API tokens of other roles cannot use that space.
 const RESERVED_DIVISOR: u64 = 10;
 
-/// The fraction of a repository, as a divisor, by which small pushes may take a token beyond the
-/// largest allowed share.
+/// The divisor of a repository's capacity that gives the overdraft: the space by which small pushes
+/// may take an API token beyond the largest share that a token may have.
 const OVERDRAFT_DIVISOR: u64 = 100;
 
-/// The fraction of a repository's capacity, as a divisor, below which a token's usage is not
-/// measured. The token is then assumed to use the entire repository, which saves a walk through the
-/// git history.
+/// The divisor of a repository's capacity that gives the repository size below which an API token's
+/// usage is not measured. The token is then assumed to use all that is stored, which saves a walk
+/// through the git history.
 const UNMEASURED_DIVISOR: u64 = 20;
 
 /// The amount by which one push may grow a repository.

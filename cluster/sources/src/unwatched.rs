@@ -23,7 +23,7 @@ pub struct UnwatchedRoots {
 impl UnwatchedRoots {
     /// Returns the roots of all environments whose watching master is not in `reachable`.
     pub(crate) fn find(consensus: &Consensus, reachable: &BTreeSet<MasterId>) -> Vec<Self> {
-        let mut found = Vec::new();
+        let mut unwatched = Vec::new();
         for record in consensus.tables().environments() {
             let roots =
                 record.current.sources.iter().find(|source| source.kind == SourceKind::Roots);
@@ -31,7 +31,7 @@ impl UnwatchedRoots {
 
             let id = member_id(consensus, &master);
             if !id.is_some_and(|id| reachable.contains(&id)) {
-                found.push(Self {
+                unwatched.push(Self {
                     master,
                     is_member: id.is_some(),
                     tree: record.tree,
@@ -40,7 +40,7 @@ impl UnwatchedRoots {
             }
         }
 
-        found
+        unwatched
     }
 
     /// Returns advice for the operator on how to get edits published again.

@@ -28,17 +28,18 @@ pub struct Upload {
     pub root: Root,
     /// The number of git objects in the request body.
     pub count: u32,
-    /// The layer that this push replaces, as returned in [`PushNeeds::replaces`].
+    /// The commit of the previously pushed directory that this push replaces, as returned in
+    /// [`PushNeeds::replaces`].
     pub replaces: Option<ObjectId>,
     /// A one-line description of the change.
     pub subject: String,
 }
 
-/// Returns which of the offered git objects the client must upload, and which layer its push would
-/// replace.
+/// Returns which of the offered git objects the client must upload, and which previously pushed
+/// directory its push would replace.
 ///
-/// Fails with `Forbidden` if `pusher` may not push to the environment, and with `Busy` if no push
-/// slot becomes free. Also fails without a quorum, or if the repository cannot be read.
+/// Fails with `Forbidden` if `pusher` may not push to the environment, and with `Busy` if too many
+/// pushes are running. Also fails without a quorum, or if the repository cannot be read.
 pub async fn missing_objects(
     sources: &Sources,
     pusher: &Pusher,
@@ -93,7 +94,8 @@ pub async fn receive(
         })
         .await?;
 
-    // Turn the directory into a layer, if its root objects have arrived.
+    // Turn the directory into a layer (a commit with the files to serve), if its root objects have
+    // arrived.
     let stored = sources.walk(tree, actor, move |repository| {
         match repository
             .missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?
@@ -110,6 +112,9 @@ pub async fn receive(
 
     // Publish the layer in place of the previously pushed directory.
     let kind = SourceKind::Directory;
+
+    // The rank orders the sources of an environment. An upload is the only source of its kind, so
+    // its index is 0.
     let rank = sources.config.rank(tree, kind, 0);
     let source = |layer| Source {
         kind,

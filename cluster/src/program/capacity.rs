@@ -1,9 +1,9 @@
 //! Reports when this master's limits are too low for its share of the accepted minions.
 //!
 //! The configured `minions_max` is checked before anything is opened
-//! ([`saltern_pubsub::zmq::Needs`]). Refusing to start is harmless then, because no minion depends
-//! on a master that never ran. The real number of minions is known only from the replicated state,
-//! and it grows over time.
+//! ([`saltern_pubsub::zmq::RequiredResources`]). Refusing to start is harmless then, because no
+//! minion depends on a master that never ran. The real number of minions is known only from the
+//! replicated state, and it grows over time.
 //!
 //! This module never stops a master. A master with low limits still serves as many minions as fit,
 //! votes, and stores the replicated state. Refusing to start would lose all of that at some
@@ -19,8 +19,8 @@ use saltern_wire::master::MasterState;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// The interval between checks of whether the fleet has outgrown this master. It can be long,
-/// because minion keys are accepted by people.
+/// The interval between checks of whether there are more accepted minions than this master's limits
+/// allow. It can be long, because minion keys are accepted by people.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Periodically checks whether this master could serve its share of the minions if another master
@@ -57,8 +57,9 @@ fn failover_share(accepted: u64, masters: u64) -> u64 {
     accepted.div_ceil(masters.saturating_sub(1).max(1))
 }
 
-/// Returns the limits to raise in order to serve `minions` minions, each with its new value. The
-/// list is empty if all limits suffice.
+/// Returns advice on which limits to raise in order to serve `minions` minions, each with its new
+/// value. Checks the configured `minions_max` and the operating system's limits. The list is empty
+/// if all suffice.
 fn limits_to_raise(
     minions: u64,
     minions_max: Option<u64>,
@@ -84,6 +85,8 @@ fn limits_to_raise(
         ));
     }
 
+    // `tcp_mem` limits the memory of all TCP sockets. Its third number is the maximum, counted in
+    // pages.
     if needs.socket_bytes > system_limits.socket_bytes {
         let needed = needs.socket_bytes;
         let available = system_limits.socket_bytes;

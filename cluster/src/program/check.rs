@@ -24,8 +24,9 @@ pub enum Format {
     Json,
 }
 
-/// Verifies the log, the tables, the quarantine marker, the credentials and the stored master list
-/// in the data directory `dir`. Damage is listed in the report.
+/// Verifies the Raft log, the tables, the credentials and the stored master list in the data
+/// directory `dir`, and looks for the marker file of a master that was quarantined for corrupt
+/// data. Damage is listed in the report.
 ///
 /// Fails if the stores cannot be examined at all, for example because a running master has locked
 /// them.
@@ -34,6 +35,7 @@ pub fn check_data_dir(dir: &Path) -> Result<CheckReport, StoreError> {
     let item =
         |name: &str, verdict, detail: String| CheckItem { name: name.into(), verdict, detail };
 
+    // A quarantine marker means that an earlier run has found corrupt data.
     let quarantine = match Quarantine::read(&SystemDisk, dir) {
         Ok(None) => item(
             "the quarantine",
@@ -129,7 +131,8 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
                 let _ = writeln!(text, "{state:state_width$}  {name:name_width$}  {}", item.detail);
             }
 
-            // Finish with the overall result and what to do about it.
+            // Finish with the overall result and what to do about it. Exit code 78 means that the
+            // data needs a newer version.
             let _ = if exit_code(report) == 78 {
                 writeln!(
                     text,

@@ -71,7 +71,10 @@ impl DrainError {
 /// the master does not exit in time. The drain continues after a timeout.
 pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(), MasterCliError> {
     let api = LocalApi { socket: &config.socket };
-    let mut response = api.change(config, MemberChange::Drain, false).await?;
+
+    // Start the drain, and print its plan.
+    let dry_run = false;
+    let mut response = api.change(config, MemberChange::Drain, dry_run).await?;
     for step in &response.plan.steps {
         println!("{step}");
     }
@@ -85,7 +88,8 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
                 println!("{}", last_printed.as_deref().unwrap_or("under way"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            response = api.change(config, MemberChange::Drain, true).await?;
+            let dry_run = true;
+            response = api.change(config, MemberChange::Drain, dry_run).await?;
         }
         Ok::<_, DrainError>(())
     };

@@ -70,7 +70,8 @@ pub fn require_same_settings(
         return Ok(());
     }
 
-    // A rejoin needs a quorum without this master, which takes at least two other voters.
+    // A rejoin enrols this master again under a new id. It needs a quorum without this master,
+    // which takes at least two other voters.
     let is_other_voter = |peer: &&MasterRecord| {
         peer.id != credentials.master
             && peer.role == Role::Voter

@@ -30,12 +30,12 @@ pub fn caused_restart() -> bool {
     std::env::var_os(outage::DISK_FULL_VARIABLE).is_some()
 }
 
-/// Waits until the entire disk reserve is free again, because opening the stores writes to the
-/// disk.
+/// Waits until the disk again has all the free space that the master keeps in reserve
+/// (`disk_reserve_mib`), because opening the stores writes to the disk.
 ///
 /// Also returns if the free space cannot be measured, and leaves any error to the normal startup.
 pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
-    let watched = SpaceMonitorConfig {
+    let monitor_config = SpaceMonitorConfig {
         master: credentials.master,
         name: credentials.name.clone(),
         dir: config.data_dir.clone(),
@@ -46,7 +46,7 @@ pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
     let mut has_warned = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(disk_space) = space::measure_disk(&watched)
+        let Some(disk_space) = space::measure_disk(&monitor_config)
             .ok()
             .filter(|disk_space| disk_space.level() != SpaceLevel::Normal)
         else {
@@ -60,7 +60,8 @@ pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
             );
         }
 
-        // Outside systemd this does nothing.
+        // Keep systemd's watchdog from killing the waiting process. Outside systemd this does
+        // nothing.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]);
     }
 }

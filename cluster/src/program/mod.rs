@@ -122,7 +122,8 @@ enum MasterCommand {
     },
     /// Let this machine's master accept minions again
     Undrain,
-    /// Internal: resume a master that a drill has frozen; the master starts this command itself
+    /// Internal: resume a master that a failure drill has frozen with SIGSTOP; the master starts
+    /// this command itself
     #[command(hide = true)]
     Thaw {
         /// The frozen master's process id
@@ -216,7 +217,9 @@ enum MasterCliError {
 }
 
 impl MasterCliError {
-    /// Returns the process exit code for this error, following sysexits.h.
+    /// Returns the process exit code for this error, following sysexits.h: 64 usage, 66 unreadable
+    /// input, 70 internal error, 71 system error, 75 try again, 77 permission denied, 78
+    /// configuration.
     fn exit_code(&self) -> u8 {
         match self {
             Self::Config(error) => error.exit_code(),
@@ -258,8 +261,8 @@ pub async fn run_command(arguments: Arguments) -> u8 {
     run_command_with_hook(arguments, |_| ()).await
 }
 
-/// Runs one `saltern-master` command like `run_command`, and calls `on_started` once the `run`
-/// subcommand has started the master.
+/// Runs one `saltern-master` command to completion and returns its exit code. Calls `on_started`
+/// once the `run` subcommand has started the master.
 ///
 /// Benchmarks use the hook to generate load inside the process. Load from outside would mostly
 /// measure the path to the master.
@@ -273,7 +276,8 @@ pub async fn run_command_with_hook(arguments: Arguments, on_started: impl FnOnce
     }
 }
 
-/// Loads the configuration and runs the command. Returns its exit code.
+/// Loads the configuration and runs the command. Returns its exit code. `on_started` is called once
+/// the `run` subcommand has started the master.
 ///
 /// If root runs a command that writes to another user's data directory, the command is executed
 /// again as that user.
@@ -281,7 +285,7 @@ async fn run_as_owner(
     arguments: Arguments,
     on_started: impl FnOnce(&Node),
 ) -> Result<u8, MasterCliError> {
-    // `thaw` needs no configuration.
+    // `thaw` resumes a master that a failure drill has frozen. It needs no configuration.
     if let MasterCommand::Thaw { parent, after_ms } = arguments.command {
         let thawed = saltern_members::drill::outage::thaw(
             parent,
@@ -299,19 +303,21 @@ async fn run_as_owner(
     let owner_error =
         |source| MasterCliError::Owner { dir: config.data_dir.display().to_string(), source };
 
-    // This process was already restarted as the directory's owner. Root has opened its inputs.
+    // This process was already restarted as the directory's owner. Root has opened the root key and
+    // the backup archive, and passes them on standard input.
     if arguments.inputs_on_stdin {
         let inputs = CommandInputs::receive(std::io::stdin()).map_err(owner_error)?;
         return run_subcommand(arguments, config, inputs, on_started).await;
     }
 
-    // Open the inputs with the caller's privileges. For every command but `init`, then replace this
-    // process with one that runs as the owner, if that is needed.
+    // Open the root key and the backup archive with the caller's privileges. For every command but
+    // `init`, then replace this process with one that runs as the owner, if that is needed.
     let inputs = open_inputs(&arguments.command, &config)?;
     let owner = Owner::of(&config.data_dir).filter(|_| arguments.command.writes_data_dir());
     let owner_command = owner.map(|owner| owner.command(&inputs));
     let MasterCommand::Init(new_root_key) = &arguments.command else {
         return match owner_command {
+            // `exec` returns only if it fails.
             Some(command) => Err(owner_error(command.map_err(owner_error)?.exec())),
             None => run_subcommand(arguments, config, inputs, on_started).await,
         };
@@ -321,6 +327,7 @@ async fn run_as_owner(
     // gets created.
     let new_root_key = new_root_key.clone();
 
+    // A child that was killed by a signal has no exit code. Report it as 70 (`EX_SOFTWARE`).
     let exit_code =
         |status: ExitStatus| status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(70);
     let result = match owner_command {
@@ -381,6 +388,9 @@ fn join_token(argument: Option<String>) -> Result<Zeroizing<String>, MasterCliEr
 
 /// Runs the subcommand in this process and returns its exit code. Commands that use an existing
 /// data directory lock it first.
+///
+/// `inputs` holds the root key and the backup archive, if the command needs them. `on_started` is
+/// called once `run` has started the master.
 async fn run_subcommand(
     arguments: Arguments,
     config: Config,
@@ -407,11 +417,17 @@ async fn run_subcommand(
             Ok(0)
         }
         MasterCommand::Run => {
+            // If a failure drill simulated a crash of the previous process, stay down for the rest
+            // of its duration.
             saltern_members::drill::outage::wait_out_simulated_crash().await;
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
+
+            // The `rejoin` command line is the remedy that errors suggest for corrupt data.
             run::run(config, &arguments.flags.with_command("rejoin"), on_started).await.map(|()| 0)
         }
+
+        // Return to the cluster under a new id, after this master's data was damaged.
         MasterCommand::Rejoin { force } => {
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
@@ -425,15 +441,21 @@ async fn run_subcommand(
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             restore::run(config, arguments, inputs).await
         }
+
+        // Rebuild a cluster that has lost a majority of its masters.
         MasterCommand::Recover(command) => {
             let _lock = DataDirLock::acquire(&config.data_dir)?;
             enrolled::require_own_dir(&config)?;
             recover::run(config, command, inputs).await
         }
+
+        // Print this master's part of the CA's private key, or combine such parts.
         MasterCommand::RootKey(command) => {
             println!("{}", root_key::run(&config, &command)?);
             Ok(0)
         }
+
+        // Move this master's minions and leadership to other masters.
         MasterCommand::Drain { stay, timeout } => {
             drain::drain(&config, stay, std::time::Duration::from_secs(timeout)).await.map(|()| 0)
         }

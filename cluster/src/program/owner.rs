@@ -29,8 +29,8 @@ use std::path::Path;
 use std::process::Command;
 use zeroize::Zeroizing;
 
-/// The prefixes of the environment variables that are passed to the new process: those of the
-/// master, the dynamic loader and systemd.
+/// The prefixes of the environment variables that are kept when root runs a command again as the
+/// data directory's owner: those of the master, the dynamic loader and systemd.
 const INHERITED_VARIABLE_PREFIXES: [&str; 8] = [
     "SALTERN_MASTER_",
     "SALTERN_LOG",
@@ -49,8 +49,8 @@ pub struct Owner {
     group: u32,
 }
 
-/// The files that a command needs from outside the data directory. Possibly only root may open
-/// them.
+/// The files that a command needs from outside the data directory. They may be readable only by
+/// root, so they are opened before the command drops its privileges.
 #[derive(Debug, Default)]
 pub struct CommandInputs {
     /// The root key, for `init`, `restore` and `recover apply`.
@@ -78,8 +78,8 @@ impl Owner {
         (deciding.uid() != 0).then(|| Self { user: deciding.uid(), group: deciding.gid() })
     }
 
-    /// Builds a command that repeats this process's command line as the owner, and passes `inputs`
-    /// to it.
+    /// Builds a command that repeats this process's command line as the data directory's owner, and
+    /// passes it the root key and the backup archive in `inputs`.
     ///
     /// Fails if the inputs cannot be sent over a socket.
     pub fn command(self, inputs: &CommandInputs) -> io::Result<Command> {

@@ -56,10 +56,10 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 /// Runs `recover plan` or `recover apply` on a blocking thread, prints the result, and returns exit
-/// code 0.
+/// code 0. These commands recover a cluster that has lost a majority of its masters.
 ///
-/// Fails if the data directory or a report cannot be read, the root key is missing, or the recovery
-/// is refused.
+/// Fails if the data directory or another surviving master's report cannot be read, the root key is
+/// missing, or the recovery is refused.
 pub async fn run(
     config: Config,
     command: RecoverCommand,
@@ -84,6 +84,9 @@ pub async fn run(
                 text += &format!("{plan}\n\nreport {line}");
                 Ok(text)
             }
+
+            // The root key is the private key of the cluster's CA. The casts below create trait
+            // objects.
             RecoverCommand::Apply { confirm, repositories, .. } => {
                 let root_key = inputs.root_key.ok_or(MasterCliError::NoInput("root key"))?.key;
                 let dependencies =

@@ -176,6 +176,10 @@ impl ExistingRootKey {
 
 /// Runs `root-key part` or `root-key write`, and returns the text to print.
 ///
+/// The root key is the private key of the cluster's CA, and each voter holds a part (a share) of
+/// it. `part` prints this master's part. `write` combines the parts of a majority and writes the
+/// key to a file protected by a passphrase.
+///
 /// Fails if this master's credentials cannot be read or hold no part of the key. `write` fails if
 /// the given parts do not form the root key or the file cannot be written.
 pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCliError> {

@@ -37,7 +37,7 @@ use tokio::runtime::Handle;
 /// render pillar are exempt.
 ///
 /// A master that lost a task or a thread, such as the log writer, would continue half working. Its
-/// peers and its supervisor cope much better with a dead master.
+/// peers and systemd cope much better with a dead master.
 fn abort_on_panic() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -51,8 +51,9 @@ fn abort_on_panic() {
 /// Starts a master and serves until it is told to stop or hits a fatal error. Calls `on_started`
 /// once the master is serving.
 ///
-/// Fails if the master cannot start, is quarantined or removed, or stops because of an error.
-/// `remedy` is the command that such an error suggests if the master's data is corrupt.
+/// Fails if the master cannot start, is quarantined because its data is corrupt, was removed from
+/// the cluster, or stops because of an error. `remedy` is the command that the error suggests for
+/// corrupt data.
 pub async fn run(
     config: Config,
     remedy: &str,
@@ -107,7 +108,8 @@ pub async fn run(
         return Err(quarantine(&config, &credentials, &cause, remedy).await);
     }
 
-    // Build the runtimes and the real dependencies of the node.
+    // Build the runtimes and the real dependencies of the node. `drill` lets an operator inject
+    // faults on purpose, to rehearse an outage.
     let isolation = Isolation::start()
         .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
@@ -130,6 +132,7 @@ pub async fn run(
         Ok(node) => node,
         Err(error) => {
             let Some(cause) = error.corruption() else {
+                // An unwritable disk is the clearer error, so report that one if it applies.
                 require_writable(&config.data_dir)?;
                 return Err(error.into());
             };
@@ -179,6 +182,8 @@ pub async fn run(
     let failure = tokio::select! {
         failure = node.failed() => Some(failure),
         () = stop_signals.next() => None,
+        // The cluster's timing profile (Raft's timeouts) has changed, and it is this master's turn
+        // to restart with it.
         profile = tasks::wait_for_restart_turn(&node.consensus) => {
             tracing::info!(
                 %profile,
@@ -229,6 +234,8 @@ pub async fn run(
             require_writable(&config.data_dir)?;
             Err(MasterCliError::Core(format!("this master cannot go on: {cause}")))
         }
+
+        // The data needs a newer version of the program.
         Some(NodeError::Newer(cause)) => Err(MasterCliError::Newer(cause)),
         Some(NodeError::Disk(cause)) => {
             // The store's error is more exact, but the result of probing the disk is easier to act
@@ -281,7 +288,7 @@ fn web_ui_hosts(config: &Config) -> Vec<String> {
 }
 
 /// Restarts the master in place with `exec`, which closes everything that is open. The program,
-/// arguments, environment and process id stay the same, so the supervisor does not notice.
+/// arguments, environment and process id stay the same, so systemd does not notice.
 ///
 /// Returns only if the restart fails.
 fn restart_in_place() -> MasterCliError {
@@ -291,8 +298,9 @@ fn restart_in_place() -> MasterCliError {
     ))
 }
 
-/// Writes a durable marker that this master's data is corrupt, announces the quarantine, and
-/// returns the error to exit with. The node must already be stopped.
+/// Takes this master out of service because its data is corrupt: writes a durable marker with the
+/// reason `cause`, notifies the other masters, and returns the error to exit with. `remedy` is the
+/// command that the error suggests. The node must already be stopped.
 async fn quarantine(
     config: &Config,
     credentials: &Credentials,
@@ -313,8 +321,9 @@ async fn quarantine(
     announce_quarantine(config, credentials, &quarantine.cause, remedy).await
 }
 
-/// Reports this master's quarantine to the log, systemd and the other masters. Returns the error to
-/// exit with.
+/// Reports to the log, systemd and the other masters that this master is out of service because of
+/// the data corruption `cause`. Returns the error to exit with, which suggests the command
+/// `remedy`.
 async fn announce_quarantine(
     config: &Config,
     credentials: &Credentials,
@@ -381,6 +390,9 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
 /// Builds the node's real dependencies: ZeroMQ, the TLS links to other masters, the clock, the disk
 /// and the storage engine. Also returns the counters of the ZMTP proxy, which limits minion
 /// connections, for the API.
+///
+/// `isolation` provides the Tokio runtimes, and `drill` injects the faults with which an operator
+/// rehearses an outage.
 fn build_dependencies(
     config: &Config,
     credentials: &Arc<Credentials>,
@@ -392,6 +404,8 @@ fn build_dependencies(
         .from_interface(config.interface)
         .with_congestion(config.tcp_congestion.clone());
     let connections_max = cast::saturating::<u64>(limits.connections_max);
+
+    // The transport keeps files in the temporary directory, so an error names that directory.
     let transport = ZmqTransport::new(limits).map_err(|source| MasterCliError::File {
         path: std::env::temp_dir().display().to_string(),
         source,
@@ -435,6 +449,8 @@ fn node_config(config: &Config, drill: &Drill) -> NodeConfig {
             mesh: bind(config.mesh_port),
             api: bind(config.api_port),
         },
+        // Use the cluster's timing profile (Raft's timeouts), unless the configuration sets its own
+        // timeouts.
         follows_profile: !config.has_explicit_timing,
         configured_settings: config.configured_settings.clone(),
         group: GroupConfig {

@@ -53,6 +53,9 @@ pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infal
                 tracing::debug!(cause, "no sign of life");
                 tokio::time::sleep(interval).await;
             }
+
+            // The probe timed out. Withhold the notification, so that systemd restarts a master
+            // that stays stuck.
             Err(_) => {
                 let since: LogicalTime =
                     *unresponsive_since.get_or_insert_with(|| api.consensus.tables().time());
@@ -78,7 +81,7 @@ async fn probe_liveness(api: &Api, sessions: Option<&Handle>) -> Result<(), Stri
     Ok(())
 }
 
-/// Returns the line that `systemctl status` shows: this master's Raft role, its number of attached
+/// Returns the line that `systemctl status` shows: this master's Raft role, its number of connected
 /// minions, and the log index that it has applied.
 fn status_line(api: &Api) -> String {
     let quorum = api.consensus.quorum();

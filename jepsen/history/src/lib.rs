@@ -97,8 +97,8 @@ impl<D: Clone> History<D> {
         self.operations.lock().push(operation);
     }
 
-    /// Records an instantaneous, successful operation at time `at`, with the revision that it
-    /// observed.
+    /// Records an instantaneous, successful operation of the actor `process`, at time `at` since
+    /// the start of the test run. `revision` is the Raft log index that it observed, or 0.
     pub fn note(&self, process: impl Into<String>, op: D, revision: u64, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = cast::saturating::<i64>(begun_ns);
@@ -112,8 +112,8 @@ impl<D: Clone> History<D> {
         });
     }
 
-    /// Records an instantaneous operation without a revision at time `at`. `ok` is whether it
-    /// succeeded.
+    /// Records an instantaneous operation of the actor `process` that observed no Raft log index,
+    /// at time `at` since the start of the test run. `ok` is whether it succeeded.
     pub fn mark(&self, process: impl Into<String>, op: D, ok: bool, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = cast::saturating::<i64>(begun_ns);

@@ -117,12 +117,13 @@ pub enum Op {
         #[serde(rename = "v")]
         value: u64,
     },
-    /// A read of all registers at one revision.
+    /// A read of all registers (named test counters) at a single Raft log index.
     ReadRegisters {
         /// The consistency level that the client requested.
         #[serde(rename = "v")]
         mode: ReadMode,
-        /// The minimum revision that the client requested, or 0 for none.
+        /// The minimum revision (Raft log index) that the client required the master to have
+        /// applied, or 0 for none.
         #[serde(rename = "v2")]
         at_least: u64,
         /// Whether the master marked its response as possibly stale.
@@ -131,7 +132,7 @@ pub enum Op {
         #[serde(rename = "r")]
         values: BTreeMap<String, u64>,
     },
-    /// A read of all registers from one master at the end of the run.
+    /// A read of all registers (named test counters) from one master at the end of the run.
     FinalRegisters {
         /// The master's values, by register name.
         #[serde(rename = "r")]
@@ -155,8 +156,9 @@ pub enum Op {
         #[serde(rename = "r")]
         jid: Option<String>,
     },
-    /// A consistent read of all lists of a round at one revision. A list that is absent from the
-    /// result is empty.
+    /// A consistent read, at a single Raft log index, of all lists of one round of the list-append
+    /// test. A list is the sequence of jobs of one minion. A list that is absent from the result is
+    /// empty.
     ReadLists {
         /// The number of the round whose lists were read.
         #[serde(rename = "k")]
@@ -165,7 +167,8 @@ pub enum Op {
         #[serde(rename = "r")]
         lists: BTreeMap<String, Vec<u64>>,
     },
-    /// A read of a round's lists from one master at the end of the run.
+    /// A read, from one master at the end of the run, of all lists of one round of the list-append
+    /// test.
     FinalLists {
         /// The number of the round whose lists were read.
         #[serde(rename = "k")]
@@ -182,11 +185,11 @@ pub enum Op {
         /// Whether the stream reported that it had dropped events.
         #[serde(rename = "v")]
         lagged: bool,
-        /// The revision and jid of each new job, in the order of delivery.
+        /// The Raft log index and jid of each new job, in the order of delivery.
         #[serde(rename = "r")]
         jobs: Vec<(u64, String)>,
     },
-    /// A minion of the swarm (the simulated fleet) attached to a master, or lost its master.
+    /// A minion of the simulated fleet connected to a master, or lost its master.
     Works {
         /// The id of the minion.
         #[serde(rename = "k")]
@@ -370,8 +373,8 @@ impl Op {
 pub enum ReadMode {
     /// A majority confirmed that the read includes every write acknowledged before it began.
     Consistent,
-    /// The read is at least as new as the revision that the client passed in. That revision covers
-    /// the client's earlier reads and writes at any master.
+    /// The read is at least as new as the revision (Raft log index) that the client passed in. That
+    /// revision covers the client's earlier reads and writes at any master.
     Session,
     /// The read returns the state that the master has applied, however old.
     Local,

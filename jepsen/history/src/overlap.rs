@@ -21,7 +21,8 @@ pub struct Execution {
     pub end: u64,
 }
 
-/// A violation of P17: a job ran on more minions at one time than its batch's size allows.
+/// A violation of the batch guarantee (promise P17): a job ran on more minions at one time than its
+/// batch size allows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Overlap {
     /// The name of the batched job.

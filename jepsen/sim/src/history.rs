@@ -117,7 +117,7 @@ pub enum Op {
         #[serde(rename = "r")]
         keys: BTreeMap<String, String>,
     },
-    /// A digest of all rows of one master, read at the end of the run.
+    /// A digest of all rows in one master's replicated tables, read at the end of the run.
     ReadDigest {
         /// The digest, in hexadecimal.
         #[serde(rename = "r")]
@@ -131,8 +131,9 @@ pub struct ObservedJob {
     /// The id of the request that submitted the job. Simulated operators store it as the job's
     /// user.
     pub request: String,
-    /// Whether minions may run the job again after a crash, or the agent runs it itself. The starts
-    /// of such jobs are not counted.
+    /// Whether the job is exempt from the check that it starts at most once. This holds if its
+    /// function has no side effects, so that minions may run it again after a crash, or if the
+    /// agent runs it itself.
     pub pure: bool,
     /// Whether the job's time to live may have expired during the run.
     pub may_expire: bool,

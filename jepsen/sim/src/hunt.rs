@@ -1,5 +1,6 @@
-//! Checks that the simulation finds planted bugs. For each bug it runs a suitable nemesis with one
-//! seed after another, until a run reports a violation.
+//! Checks that the simulation finds planted bugs, which are bugs that a test deliberately switches
+//! on in the product. For each bug it runs a suitable nemesis (fault generator) with one seed after
+//! another, until a run reports a violation.
 //!
 //! **Invariants.** A bug counts as caught only if the same seed passes without it, which shows that
 //! the bug caused the violation. Every run has its own process, because some bugs abort the
@@ -19,12 +20,13 @@ use std::time::Duration;
 /// The maximum number of seeds to try for one bug.
 pub const SEEDS_MAX: u64 = 60;
 
-/// The settings of the search for one planted bug.
+/// The settings of the search for one planted bug: a bug that is switched on deliberately, to check
+/// that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hunt {
     /// The bug to plant.
     pub bug: Planted,
-    /// The nemesis that should expose the bug.
+    /// The kind of fault schedule that should expose the bug.
     pub nemesis: Nemesis,
     /// The number of faults in each run.
     pub faults: usize,
@@ -34,7 +36,8 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
     Hunt { bug, nemesis, faults }
 }
 
-/// The search settings for each planted bug that the simulation should catch.
+/// The search settings for each deliberately planted bug that the simulation should catch: the bug,
+/// the kind of faults, and the number of faults per run.
 pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
@@ -55,7 +58,8 @@ pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
 ];
 
-/// The result of the search for one planted bug. Its `Display` is a row of the table in RESULTS.md.
+/// The result of trying to detect one deliberately planted bug. Its `Display` is a row of the table
+/// in RESULTS.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HuntResult {
     /// The settings of the search.

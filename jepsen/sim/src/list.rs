@@ -9,13 +9,15 @@ use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::sync::Arc;
 
-/// The paths of the two files that each hold a complete copy of the list.
+/// The paths of the two files in a pushed test tree that each hold the complete list of pushed
+/// numbers. If they differ, a push was only partly applied.
 const COPIES: [&str; 2] = ["list", "folder/list"];
 
-/// Reads the list of numbers from the revision `commit`.
+/// Reads the list of pushed numbers from the git commit `commit`, whose tree holds two copies of
+/// it.
 ///
 /// Fails with `Refused` if the two copies differ or are empty, and with the repository's error if
-/// the revision cannot be read.
+/// the commit cannot be read.
 pub fn read(
     repository: Arc<dyn Repository>,
     commit: ObjectId,
@@ -35,8 +37,8 @@ pub fn read(
     Ok(first)
 }
 
-/// Commits a new revision of files in which `number` is appended to the current list. Returns the
-/// log index of the commit.
+/// Pushes a new revision of the file server's tree, in which `number` is appended to a list that
+/// the tree holds in two copies. Returns the Raft log index at which the revision was committed.
 ///
 /// Fails with `Internal` if the current revision's two copies differ, and with `Busy` on other
 /// repository errors. Also fails if the current revision cannot be fetched or the new one cannot be
@@ -53,9 +55,11 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         files.require(tree, current_commit).await?;
     }
 
-    // Write the extended list to the repository.
+    // Write the extended list to the repository. The guard keeps garbage collection from deleting
+    // the new objects before they are committed.
     let _writing = files.block_collection(tree).await;
     let written = files.with_repository(tree, move |repository| {
+        // The list is empty before the first push.
         let list = current_commit.map_or(Ok(Vec::new()), |current_commit| {
             read(Arc::clone(repository), current_commit)
         })?;

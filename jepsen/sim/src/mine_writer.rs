@@ -26,7 +26,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(25);
 enum Phase {
     /// No value is being written. The next one is due at `until`.
     Idle { until: Duration },
-    /// The job was submitted to `master` at time `since`, and the reply is outstanding.
+    /// The job was submitted at time `since` to the master with index `master`, which had then
+    /// booted `boot` times. The reply is outstanding, and `ticket` identifies it in `requests`.
     Submitted {
         requests: Rc<RequestQueue>,
         master: usize,
@@ -73,8 +74,9 @@ impl Miner {
         matches!(self.phase, Phase::Idle { .. })
     }
 
-    /// Advances the client to the time `now`. It starts a new value only while `submitting` is
-    /// true.
+    /// Advances this simulated client to the time `now`. The client writes rising numbers to the
+    /// mine, by running `mine.send` on random minions. It starts a new value only while
+    /// `submitting` is true.
     ///
     /// Returns the minion and its value when a write has just been confirmed as committed.
     pub fn poll(
@@ -86,6 +88,8 @@ impl Miner {
         match &self.phase {
             Phase::Idle { until } | Phase::Backoff { until } if now < *until => {}
             Phase::Idle { .. } if !submitting => {}
+
+            // Start a write of the next value, under a new request id.
             Phase::Idle { .. } => {
                 let mut bytes = [0; 16];
                 self.rng.fill_bytes(&mut bytes);
@@ -94,10 +98,13 @@ impl Miner {
                 self.minion = self.minions.choose(&mut self.rng).copied().unwrap_or(self.minion);
                 self.submit(now, masters);
             }
+
+            // Retry the same write under the same request id.
             Phase::Backoff { .. } => self.submit(now, masters),
             Phase::Submitted { requests, master, boot, ticket, since } => {
                 match requests.take_response(*ticket) {
                     Some(response) => self.handle_response(response, now),
+                    // The master has restarted or is too slow, so retry later.
                     None if masters[*master].boots.get() != *boot
                         || now.saturating_sub(*since) > REPLY_TIMEOUT =>
                     {
@@ -146,6 +153,8 @@ impl Miner {
             request,
         });
 
+        // The ticket identifies the response. The boot count shows later whether the master has
+        // restarted in the meantime.
         self.phase = Phase::Submitted {
             requests,
             master,
@@ -192,10 +201,11 @@ impl Miner {
         now: Duration,
         masters: &[Rc<Master>],
     ) -> Option<(Host, CommittedMineValue)> {
-        let mut settled = None;
+        // Ask each running master whether the job is done, and if so whether it succeeded.
+        let mut result = None;
         for master in masters {
-            let open = master.running.borrow();
-            let Some((_, consensus)) = open.as_ref() else { continue };
+            let running = master.running.borrow();
+            let Some((_, consensus)) = running.as_ref() else { continue };
             let done = consensus
                 .tables()
                 .job(&jid)
@@ -208,7 +218,7 @@ impl Miner {
                 let succeeded = |outcome: &saltern_wire::job::Outcome| {
                     outcome.kind == OutcomeKind::Finished && outcome.success
                 };
-                settled = Some((
+                result = Some((
                     returns.iter().any(|recorded| succeeded(&recorded.outcome)),
                     consensus.revision(),
                 ));
@@ -216,7 +226,8 @@ impl Miner {
             }
         }
 
-        let (succeeded, at) = settled?;
+        // Pause for a random time before the next write.
+        let (succeeded, revision) = result?;
         self.phase =
             Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..400)) };
         if !succeeded {
@@ -225,7 +236,7 @@ impl Miner {
 
         let value = self.value;
         let minion = self.minion;
-        self.history.note("miner", Op::Mine { minion: minion.name(), value }, at.0, now);
-        Some((minion, CommittedMineValue { value, at }))
+        self.history.note("miner", Op::Mine { minion: minion.name(), value }, revision.0, now);
+        Some((minion, CommittedMineValue { value, at: revision }))
     }
 }

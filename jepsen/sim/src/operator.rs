@@ -32,8 +32,9 @@ pub const TTL_MS: u64 = 24 * 3_600_000;
 /// so these jobs can expire.
 const TTL_MS_SHORT: std::ops::Range<u64> = 500..3_000;
 
-/// The duration, in seconds, of a job that outlasts an unclaimed batch slot. It exceeds
-/// [`TTL_MS_SHORT`] plus the ten seconds for which a slot is reserved beyond its time to live.
+/// The duration, in seconds, of a job that still runs when its slot in a batch would have expired.
+/// It exceeds [`TTL_MS_SHORT`] plus the ten seconds for which a slot is reserved beyond its time to
+/// live.
 const OUTLASTS_SLOT_SECONDS: f64 = 15.0;
 
 /// The probability that a request is also sent to a second master, if the workload enables this.
@@ -56,7 +57,8 @@ struct PendingOperation {
 enum Phase {
     /// No operation is in progress. The next one is due at `until`.
     Idle { until: Duration },
-    /// The request was sent to `master` at time `since`, and the reply is outstanding.
+    /// The request was sent at time `since` to the master with index `master`, which had then
+    /// booted `boot` times. The reply is outstanding, and `ticket` identifies it in `requests`.
     AwaitingReply {
         wish: Box<PendingOperation>,
         requests: Rc<RequestQueue>,
@@ -77,13 +79,14 @@ struct DuplicateRequest {
     ticket: Ticket,
 }
 
-/// A simulated operator, who decides on keys and submits random jobs, one operation at a time.
+/// A simulated operator, who accepts or rejects minion keys and submits random jobs, one operation
+/// at a time.
 pub struct Operator {
     name: String,
     rng: ChaCha8Rng,
     phase: Phase,
     duplicates: Vec<DuplicateRequest>,
-    /// The keys to decide on before any job is submitted. `true` accepts the key and `false`
+    /// The minion keys to decide on before any job is submitted. `true` accepts the key and `false`
     /// rejects it.
     keys: Vec<(MinionId, bool)>,
     load: OperatorWorkload,
@@ -97,7 +100,8 @@ pub struct OperatorWorkload {
     pub minions: Vec<String>,
     /// Whether some jobs are batches.
     pub batches: bool,
-    /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
+    /// Whether most jobs are batches in which a minion's slot (its permission to run) times out
+    /// before some of the jobs finish.
     pub short_slots: bool,
     /// Whether a request is occasionally sent to two masters at once.
     pub duplicates_requests: bool,
@@ -107,12 +111,12 @@ pub struct OperatorWorkload {
 
 impl Operator {
     /// Creates the operator `operator-<number>`. It first accepts (`true`) or rejects (`false`)
-    /// each of `keys`, and then submits jobs according to `load`.
+    /// each of the minion keys in `keys`, and then submits jobs according to `workload`.
     pub fn new(
         number: usize,
         rng: ChaCha8Rng,
         keys: Vec<(MinionId, bool)>,
-        load: OperatorWorkload,
+        workload: OperatorWorkload,
         history: History,
     ) -> Self {
         let phase = Phase::Idle { until: Duration::ZERO };
@@ -122,12 +126,13 @@ impl Operator {
             phase,
             duplicates: Vec::new(),
             keys,
-            load,
+            load: workload,
             history,
         }
     }
 
-    /// Returns whether the operator has no operation in progress and no key left to decide on.
+    /// Returns whether the operator has no operation in progress and no minion key left to accept
+    /// or reject.
     pub fn is_idle(&self) -> bool {
         self.keys.is_empty() && matches!(self.phase, Phase::Idle { .. })
     }
@@ -141,6 +146,9 @@ impl Operator {
     /// operation if it is due. New jobs are submitted only while `submitting` is true.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], submitting: bool) {
         self.poll_duplicates(now);
+
+        // Take the phase out to move its fields. The idle phase that replaces it is only a
+        // placeholder.
         self.phase = match std::mem::replace(&mut self.phase, Phase::Idle { until: now }) {
             Phase::Idle { until } if now < until => Phase::Idle { until },
             Phase::Idle { until } => match self.next_operation(now, submitting) {
@@ -185,8 +193,8 @@ impl Operator {
         }
     }
 
-    /// Chooses the next operation: a pending key decision, or else a random job. Returns `None` if
-    /// no key is left and `submitting` is false.
+    /// Chooses the next operation: accepting or rejecting a minion key, or else submitting a random
+    /// job. Returns `None` if no key is left and `submitting` is false.
     fn next_operation(&mut self, now: Duration, submitting: bool) -> Option<Box<PendingOperation>> {
         let random_request_id = |rng: &mut ChaCha8Rng| {
             let mut bytes = [0; 16];
@@ -198,14 +206,14 @@ impl Operator {
         if let Some((minion, accepts)) = self.keys.last().cloned() {
             let request = random_request_id(&mut self.rng);
             let name = minion.to_string();
-            let (ask, op) = if accepts {
+            let (message, op) = if accepts {
                 (OperatorRequest::AcceptKey { minion, request }, Op::Accept { minion: name })
             } else {
                 (OperatorRequest::RejectKey { minion, request }, Op::Reject { minion: name })
             };
             return Some(Box::new(PendingOperation {
                 request,
-                message: ask,
+                message,
                 op,
                 begun: now,
                 may_have_applied: false,
@@ -216,7 +224,8 @@ impl Operator {
             return None;
         }
 
-        // Draw the job's targets, kind, duration and time to live.
+        // Draw the job's targets, kind, duration and time to live. A pure job has no side effects,
+        // so it is safe to run twice.
         let request = random_request_id(&mut self.rng);
         let all = &self.load.minions;
         let count = self.rng.random_range(1..=all.len());
@@ -237,8 +246,9 @@ impl Operator {
             Batch { size, wait_ms, failhard: false }
         });
 
-        // The minions of a batch run one after another, so the job is made shorter. With
-        // `short_slots`, many jobs instead outlast their slots on purpose.
+        // The minions of a batch run one after another, so the job is made shorter. A slot is a
+        // minion's turn in the batch. With `short_slots`, slots time out quickly, and many jobs
+        // outlast them on purpose.
         let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
             (false, _) => (ttl_ms, seconds),
             (true, false) => (TTL_MS, seconds / 10.0),
@@ -266,7 +276,7 @@ impl Operator {
             raw_arguments: Vec::new(),
         };
 
-        let ask = OperatorRequest::Submit {
+        let message = OperatorRequest::Submit {
             submit: Box::new(submit),
             user: request.to_string(),
             request,
@@ -274,7 +284,7 @@ impl Operator {
         let op = Op::Submit { request: request.to_string(), minions, jid: None };
         Some(Box::new(PendingOperation {
             request,
-            message: ask,
+            message,
             op,
             begun: now,
             may_have_applied: false,
@@ -333,8 +343,7 @@ impl Operator {
     /// ignored, because the first master's reply determines the outcome.
     fn poll_duplicates(&mut self, now: Duration) {
         let ended = cast::saturating::<i64>(nanos(now));
-        for DuplicateRequest { operation: operation, requests, ticket } in
-            std::mem::take(&mut self.duplicates)
+        for DuplicateRequest { operation, requests, ticket } in std::mem::take(&mut self.duplicates)
         {
             match requests.take_response(ticket) {
                 Some(OperatorResponse::Written(revision, job)) => {
@@ -373,8 +382,10 @@ impl Operator {
                 if matches!(operation.op, Op::Accept { .. } | Op::Reject { .. }) {
                     self.keys.pop();
                 }
-                self.record(with_job_id(*operation, job), true, revision, ended);
+                self.record(with_job_id(*operation, job), /* ok */ true, revision, ended);
             }
+
+            // These responses answer only membership requests, which an operator never sends.
             OperatorResponse::Token(_) | OperatorResponse::Joined(_) | OperatorResponse::Done => {}
             OperatorResponse::Failed(failure) => match failure.code {
                 // The write may have been committed, so retry with the same request id.
@@ -386,7 +397,7 @@ impl Operator {
                 ApiErrorCode::NoQuorum | ApiErrorCode::Busy
                     if !operation.may_have_applied && self.may_give_up(&operation) =>
                 {
-                    self.record(*operation, false, LogIndex(0), ended);
+                    self.record(*operation, /* ok */ false, LogIndex(0), ended);
                 }
                 // Retry. A master that has just restarted may not have the minions or their keys
                 // yet.
@@ -396,6 +407,9 @@ impl Operator {
                 | ApiErrorCode::NoMatch => {
                     return self.back_off(operation, now);
                 }
+
+                // The refusal is permanent. If an earlier attempt may have taken effect, the end
+                // time `NEVER` records the outcome as unknown.
                 ApiErrorCode::Invalid
                 | ApiErrorCode::Denied
                 | ApiErrorCode::Forbidden
@@ -408,7 +422,7 @@ impl Operator {
                         "refused for good"
                     );
                     let ended = if operation.may_have_applied { NEVER } else { ended };
-                    self.record(*operation, false, LogIndex(0), ended);
+                    self.record(*operation, /* ok */ false, LogIndex(0), ended);
                 }
             },
         }
@@ -422,7 +436,8 @@ impl Operator {
         matches!(operation.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
     }
 
-    /// Appends the operation to the history. `ended_ns` is [`NEVER`] if its outcome is unknown.
+    /// Appends the operation to the history. `ok` is whether it was acknowledged, and `revision` is
+    /// then its log index. `ended_ns` is [`NEVER`] if its outcome is unknown.
     fn record(&self, operation: PendingOperation, ok: bool, revision: LogIndex, ended_ns: i64) {
         self.history.push(Operation {
             process: self.name.clone(),

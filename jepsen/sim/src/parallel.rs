@@ -89,7 +89,8 @@ fn describe_panic(info: &PanicHookInfo<'_>) -> String {
 
 /// Runs one simulation on a new thread, so that no thread-local state carries over between runs.
 ///
-/// Fails like [`run`], or with [`RunError::Panicked`] if the simulation panics.
+/// Fails if the simulation cannot be set up or completed, and with [`RunError::Panicked`] if it
+/// panics.
 pub fn run_on_new_thread(options: Options) -> Result<Run, RunError> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -116,7 +117,11 @@ pub fn run_and_summarize(options: Options) -> SimOutcome {
     summarize_run(options, &run_on_new_thread(options))
 }
 
-/// Summarizes the result of the run with `options`. An error becomes the summary's only violation.
+/// Summarizes the result of the simulation run with `options`. An error becomes the summary's only
+/// violation.
+///
+/// A run is vacuous if all its violations only say that it exercised too little. The digest of the
+/// history shows whether two runs were identical.
 pub fn summarize_run(options: Options, result: &Result<Run, RunError>) -> SimOutcome {
     match result {
         Ok(run) => SimOutcome {

@@ -76,6 +76,8 @@ fn parse_child_output(options: Options, output: &Output) -> Result<SimOutcome> {
         });
     }
 
+    // An abort is a finding of the run: the simulated code panicked. Any other exit without a
+    // summary is a failure of the test harness.
     if output.status.signal() != Some(SIGABRT) {
         return Err(Error::other(format!(
             "{options}: it ended without an outcome: {}",
@@ -121,17 +123,11 @@ mod tests {
     #[test]
     fn an_outcome_survives_the_trip_through_a_child_process() {
         let options = Options::new(Nemesis::Classic, 9);
-        let broken = vec!["it's broken".into()];
+        let violations = vec!["it's broken".into()];
         let digest = [7; 32];
         let simulated = Duration::from_millis(1_234);
-        let original = SimOutcome {
-            options,
-            violations: broken,
-            is_vacuous: false,
-            operations: 5,
-            digest,
-            simulated,
-        };
+        let original =
+            SimOutcome { options, violations, is_vacuous: false, operations: 5, digest, simulated };
         let received =
             outcome_of_script(&format!("cat <<'END'\n{}\nEND\nexit 1", to_json_line(&original)))
                 .expect("an outcome");

@@ -26,8 +26,8 @@ use std::time::Duration;
 /// The maximum number of pushes in flight at once.
 const PUSHES_MAX: usize = 4;
 
-/// The time for which a master that lost its disk still counts as holding a copy of a new revision.
-/// The master may have confirmed its copy just before the loss.
+/// The time for which a master that lost its disk still counts as holding a copy of newly pushed
+/// files. The master may have confirmed its copy just before the loss.
 const LOST_COPY_GRACE: Duration = Duration::from_secs(15);
 
 /// A push whose reply is outstanding.
@@ -66,7 +66,8 @@ impl PushResults {
     }
 }
 
-/// A simulated client that pushes files concurrently and checks that the revisions are replicated.
+/// A simulated client that pushes files concurrently and checks that the resulting git revisions
+/// are replicated.
 pub struct Pusher {
     rng: ChaCha8Rng,
     history: History,
@@ -104,7 +105,7 @@ impl Pusher {
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], pushing: bool) {
         for push in std::mem::take(&mut self.in_flight) {
             match push.requests.take_response(push.ticket) {
-                Some(answer) => self.handle_response(&push, answer, now),
+                Some(response) => self.handle_response(&push, response, now),
                 None if push.master.boots.get() == push.boot => self.in_flight.push(push),
                 None => {}
             }
@@ -121,8 +122,8 @@ impl Pusher {
         self.check_replication(now, masters);
     }
 
-    /// Returns whether no push is in flight and every master holds an intact copy of every usable
-    /// revision.
+    /// Returns whether no push is in flight and every master holds an intact copy of every revision
+    /// of files that jobs may still use.
     pub fn is_settled(&self, masters: &[Rc<Master>]) -> bool {
         let has_all = |master: &Rc<Master>| {
             usable_revisions(master).is_subset(&stored_revisions(master))
@@ -131,10 +132,11 @@ impl Pusher {
         self.in_flight.is_empty() && masters.iter().all(has_all)
     }
 
-    /// Performs the final checks, and adds any failures to the violations.
+    /// Checks the pushed files at the end of the run, and adds any failures to the violations.
     ///
-    /// Every master must be able to read every usable revision, and its current list must match the
-    /// replies to the pushes. At least one push must have succeeded and one must have been refused.
+    /// Every master must be able to read every revision of files that jobs may still use. Each push
+    /// appends its number to a list, and each master's current list must match the replies to the
+    /// pushes. At least one push must have succeeded and one must have been refused.
     pub fn check_final_revisions(&mut self, masters: &[Rc<Master>]) {
         for master in masters {
             let name = master.host.name();
@@ -188,9 +190,11 @@ impl Pusher {
         self.history.note(push.master.host.name(), op, 0, now);
     }
 
-    /// Checks that a majority of the masters have a revision on disk at the first moment at which
-    /// any master reports it as current.
+    /// Checks that a majority of the masters have a revision (a commit of the file server's tree)
+    /// on disk at the first moment at which any master reports it as current.
     fn check_replication(&mut self, now: Duration, masters: &[Rc<Master>]) {
+        // Note when a fault deleted a master's files. For a grace period, that master still counts
+        // as having a copy.
         for master in masters.iter().filter(|master| master.lost_files.take()) {
             self.emptied.insert(master.host, now);
         }

@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The maximum number of jobs to read. It is far more than a run submits.
 const JOBS_MAX: usize = 100_000;
 
-/// Records every job, every key and a digest of all rows of `tables` in the history, as read from
-/// the master `name` at time `at`.
+/// Records every job, every minion key and a digest of all rows of `tables` in the history, as read
+/// from the master `name` at time `at`.
 ///
 /// Fails if the tables cannot be read.
 pub fn record_final_state(
@@ -54,6 +54,9 @@ fn variant_name(value: &impl serde::Serialize) -> String {
 /// job does not exist.
 fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJob>, StoreError> {
     let Some(record) = tables.job(&summary.jid)? else { return Ok(None) };
+
+    // The tables refer to a minion by a number, its ordinal. Fall back to that number if the name
+    // is unknown.
     let name = |ordinal: u32| {
         tables.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string())
     };
@@ -81,8 +84,11 @@ fn observe_job(tables: &Tables, summary: &JobSummary) -> Result<Option<ObservedJ
 
     Ok(Some(ObservedJob {
         request: record.job.user.clone(),
+        // The checker exempts pure jobs, which are safe to run twice. Unknown functions and
+        // functions that the minion's agent runs itself count as pure, too.
         pure: catalog::find(&record.job.function)
             .is_none_or(|entry| entry.has(Flag::Pure) || entry.runner == Runner::Agent),
+        // Only a job with a shortened time to live, or slot timeout in a batch, may expire.
         may_expire: record.batch.map_or(record.job.ttl_ms, |batch| batch.policy.slot_timeout_ms)
             < TTL_MS,
         batch_size: record.batch.map(|batch| batch.policy.size.slot_count(record.expected.len())),

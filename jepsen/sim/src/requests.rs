@@ -16,6 +16,7 @@ use saltern_wire::api::member::MemberRequest;
 use saltern_wire::api::{
     ApiError, ApiErrorCode, JoinGrant, JoinRequest, JoinSecret, JoinTokenRequest, SubmitJobRequest,
 };
+use saltern_wire::master::MasterRecord;
 use saltern_wire::{JobId, LogIndex, MasterId, MinionId, RequestId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -75,7 +76,8 @@ pub enum OperatorRequest {
         /// The number to append.
         number: u64,
     },
-    /// Pushes new files (for an even number) or a new pillar (for an odd one) for state runs.
+    /// Pushes a new state tree (for an even number) or a new pillar tree (for an odd one), which
+    /// `state.apply` jobs then use.
     Publish {
         /// The number that is written into every file of the tree.
         number: u64,
@@ -187,37 +189,73 @@ async fn handle_request(
                 issue(&node.consensus, &node.credentials, &applicant, Some(request)).await?;
             Ok(OperatorResponse::Joined(Box::new(grant)))
         }
-        OperatorRequest::Rejoin { former_id: gone, rejoin } => {
-            let applicant = validate_rejoin(&node.consensus, gone, &rejoin)?;
-            let (grant, _) = issue(&node.consensus, &node.credentials, &applicant, None).await?;
-            Ok(OperatorResponse::Joined(Box::new(grant)))
+
+        // A former member asks for a new id.
+        OperatorRequest::Rejoin { former_id, rejoin } => {
+            serve_rejoin(node, former_id, &rejoin).await
         }
         OperatorRequest::ChangeMembers { change, request } => {
             node.change_members(&change, request).await?;
             Ok(OperatorResponse::Done)
         }
+
+        // Push a revision of the file tree that appends `number` to a list. The `None` in this
+        // response and the next means that no job was created.
         OperatorRequest::Append { number } => {
             Ok(OperatorResponse::Written(crate::list::append(&node.files, number).await?, None))
         }
+
+        // Push a state or pillar tree that contains `number`.
         OperatorRequest::Publish { number } => Ok(OperatorResponse::Written(
             crate::state_runs::publish(&node.files, number).await?,
             None,
         )),
+        // Transfer the Raft leadership to another master.
         OperatorRequest::HandOver => {
             node.hand_over().await?;
             Ok(OperatorResponse::Done)
         }
         OperatorRequest::AcceptKey { minion, request } => {
-            decide_key(&node.consensus, minion, request, true).await
+            let accept = true;
+            decide_key(&node.consensus, minion, request, accept).await
         }
         OperatorRequest::RejectKey { minion, request } => {
-            decide_key(&node.consensus, minion, request, false).await
+            let accept = false;
+            decide_key(&node.consensus, minion, request, accept).await
         }
         OperatorRequest::Submit { submit, user, request } => {
             let (submitted, revision) = node.jobs.submit(*submit, &user, request).await?;
             Ok(OperatorResponse::Written(revision, Some(submitted.jid)))
         }
     }
+}
+
+/// Grants a new id to the master that had the id `former_id`.
+///
+/// Fails with `Denied` or `NotFound` if that master was removed and has to join with a token.
+async fn serve_rejoin(
+    node: &Node,
+    former_id: MasterId,
+    rejoin: &RejoinRequest,
+) -> Result<OperatorResponse, ApiError> {
+    let applicant = validate_rejoin(&node.consensus, former_id, rejoin)?;
+    let failure = match issue(&node.consensus, &node.credentials, &applicant, None).await {
+        Ok((grant, _)) => return Ok(OperatorResponse::Joined(Box::new(grant))),
+        Err(failure) => failure,
+    };
+
+    // A removal during the rejoin is one of several conflicts. It is the only one after which the
+    // master list has neither the former id nor the new key.
+    let is_applicant = |master: &MasterRecord| {
+        master.id == former_id || master.public_key == rejoin.joiner.public_key
+    };
+    let signed = node.consensus.tables().master_list();
+    let master_list = signed.and_then(|signed| signed.decode_unverified().ok());
+    let was_removed = master_list.is_some_and(|list| !list.masters.iter().any(is_applicant));
+    if failure.code == ApiErrorCode::Conflict && was_removed {
+        return Err(ApiError::new(ApiErrorCode::Denied, failure.message));
+    }
+    Err(failure)
 }
 
 /// Accepts or rejects the key that `minion` has presented, and waits for the commit.

@@ -30,8 +30,9 @@ fn parse_seeds(text: &str) -> Vec<Options> {
     runs.collect()
 }
 
-/// Appends a failed run to the seeds file at `path`. Returns `false` without writing if the run
-/// passed, had a planted bug, or is already in the file.
+/// Appends the seed of a failed simulation run to the file at `path`, so that tests replay it.
+/// Returns `false` without writing if the run passed, had a bug switched on deliberately, or is
+/// already in the file.
 ///
 /// Fails if the file cannot be read or written.
 pub fn save_seed(path: &Path, outcome: &SimOutcome) -> Result<bool> {
@@ -63,11 +64,11 @@ mod tests {
     use saltern_wire::testing::planted::Planted;
     use std::time::Duration;
 
-    fn outcome(options: Options, broken: &[&str]) -> SimOutcome {
-        let broken = broken.iter().map(|broken| (*broken).to_owned()).collect();
+    fn outcome(options: Options, violations: &[&str]) -> SimOutcome {
+        let violations = violations.iter().map(|violations| (*violations).to_owned()).collect();
         SimOutcome {
             options,
-            violations: broken,
+            violations,
             is_vacuous: false,
             operations: 1,
             digest: [0; 32],
@@ -83,15 +84,18 @@ mod tests {
         let options = Options { faults: 4, ..Options::new(Nemesis::Wide, 77) };
         let failed = outcome(options, &["m1 is\nbroken # twice", "more"]);
 
-        assert!(save_seed(&path, &failed).expect("kept"));
-        assert!(!save_seed(&path, &failed).expect("read"), "it is there");
+        assert!(save_seed(&path, &failed).expect("saved"));
+        assert!(!save_seed(&path, &failed).expect("read"), "the seed is already saved");
         assert!(
             !save_seed(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
-            "nothing is broken"
+            "a run that passed is not saved"
         );
 
         let planted = Options { planted: Some(Planted::ReusedNodeId), ..options };
-        assert!(!save_seed(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
+        assert!(
+            !save_seed(&path, &outcome(planted, &["broken"])).expect("read"),
+            "a run with a planted bug is not saved"
+        );
         let text = std::fs::read_to_string(&path).expect("read");
         assert_eq!(text, "# head\nclassic 3 # old\nwide 77 4  # m1 is broken   twice\n");
         assert_eq!(parse_seeds(&text), [Options::new(Nemesis::Classic, 3), options]);

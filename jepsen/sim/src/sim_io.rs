@@ -147,8 +147,8 @@ impl Entropy for SimEntropy {
 /// The small files of one simulated machine. Clones share the same disk.
 ///
 /// Every [`Disk`] operation is durable when it returns, and no crash can interrupt one. The
-/// exception is a planted bug that omits a sync. Such a change becomes durable after
-/// [`WRITE_BACK`], and until then [`SimDisk::power_off`] undoes it.
+/// exception is when a test deliberately switches on a bug that omits a sync. Such a change becomes
+/// durable after [`WRITE_BACK`], and until then [`SimDisk::power_off`] undoes it.
 ///
 /// A failing disk ([`SimDisk::fail_writes`]) still stores the first half of an append, because a
 /// file's contents are undefined after an error. Bit rot ([`SimDisk::flip_bit`]) causes no error.
@@ -219,8 +219,8 @@ impl SimDisk {
         self.files.lock().clear();
     }
 
-    /// Remembers the current contents of `path` if `bug` is planted, so that a power loss can undo
-    /// the change that follows.
+    /// Remembers the current contents of `path` if the test has switched on `bug`, which omits a
+    /// sync. A power loss can then undo the change that follows.
     fn record_unsynced_change(&self, path: &Path, bug: Planted) {
         if planted::is(bug) {
             let at = turmoil::sim_elapsed().unwrap_or_default();
@@ -316,7 +316,7 @@ mod tests {
             disk.read(Path::new("/m/a"), 10).expect("read").as_deref(),
             Some(b"12".as_slice())
         );
-        assert!(disk.read(Path::new("/m/b"), 2).is_err(), "longer than asked for");
+        assert!(disk.read(Path::new("/m/b"), 2).is_err(), "the file exceeds the size limit");
 
         disk.remove(Path::new("/m/b")).expect("removed");
         assert_eq!(disk.read(Path::new("/m/b"), 10).expect("read"), None);
@@ -337,9 +337,9 @@ mod tests {
         assert_eq!(
             disk.read(path, 10).expect("read").as_deref(),
             Some(b"123456".as_slice()),
-            "half of it"
+            "half of the failed append was stored"
         );
-        assert!(disk.flip_bit(path, 6 * 8 + 1), "counted around");
+        assert!(disk.flip_bit(path, 6 * 8 + 1), "the bit number wraps around");
         assert_eq!(disk.read(path, 10).expect("read").as_deref(), Some(b"323456".as_slice()));
 
         disk.format();
@@ -361,7 +361,11 @@ mod tests {
             wall.drift(turmoil::sim_elapsed().unwrap_or_default(), 100);
             tokio::time::sleep(Duration::from_millis(100)).await;
             assert_eq!(clock.wall_unix_micros(), START_UNIX_MICROS + 850_000 - 700_000 + 10_000);
-            assert_eq!(clock.monotonic(), Duration::from_millis(350), "it never steps");
+            assert_eq!(
+                clock.monotonic(),
+                Duration::from_millis(350),
+                "the monotonic clock does not jump"
+            );
             Ok(())
         });
         sim.run().expect("runs");

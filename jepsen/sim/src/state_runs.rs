@@ -39,7 +39,8 @@ const FILES: &[(&str, &str)] = &[
 
 const PILLAR: &[(&str, &str)] = &[("top.sls", "base: {'*': [all]}"), ("all.sls", "number: NUMBER")];
 
-/// The count of tree numbers in the diff of a complete state run.
+/// The number of times that the diff of a complete state run shows the number of a pushed tree:
+/// three times for the state tree and twice for the pillar.
 const NUMBERS_PER_RUN: usize = 5;
 
 /// Writes the state tree or the pillar tree with `number` in its files to `repository`, and returns
@@ -61,7 +62,7 @@ pub fn write_numbered_tree(
 }
 
 /// Pushes a tree with `number` in its files and makes it current. An even number gives a state tree
-/// and an odd one a pillar tree. Returns the log index of the commit.
+/// and an odd one a pillar tree. Returns the Raft log index at which the push was committed.
 ///
 /// Fails with `Busy` if the tree cannot be written, and also fails if the new revision cannot be
 /// committed.
@@ -73,6 +74,8 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         .tables()
         .environment(tree, &environment)
         .map(|record| record.current.version);
+
+    // Keep garbage collection from deleting the new objects before they are committed.
     let _writing = files.block_collection(tree).await;
 
     let commit = files
@@ -90,6 +93,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         master: None,
     }];
 
+    // Make the new commit the environment's current revision, in place of `previous`.
     let advance = Advance {
         tree,
         environment,
@@ -112,7 +116,8 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
 pub fn check_all_state_runs(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
     let mut violations = Vec::new();
     let mut checked = 0;
-    for summary in tables.jobs(None, 100_000, false)? {
+    for summary in tables.jobs(None, 100_000, /* only_open */ false)? {
+        // A job pins the commits of the state tree and the pillar tree that its minions must use.
         let revisions = tables
             .signed_job(&summary.jid)?
             .and_then(|signed| signed.decode_unverified().ok()?.revisions);
@@ -145,10 +150,11 @@ pub fn check_all_state_runs(tables: &Tables) -> Result<Vec<Violation>, StoreErro
     Ok(violations)
 }
 
-/// Checks the return value of one state run against the `revisions` that its job names.
+/// Checks the return value of one state run against the `revisions` of files and pillar that its
+/// job names.
 ///
-/// Fails with a description if the run's diff lacks some tree numbers, or has one that belongs to
-/// another revision.
+/// Each pushed tree has a number in its files, and the run's diff shows the numbers that it read.
+/// Fails with a description if a number is missing or belongs to another revision.
 pub fn check_state_run(revisions: &Revisions, returned: &Value) -> Result<(), String> {
     let diff =
         returned["file_|-second_|-/out_|-managed"]["changes"]["diff"].as_str().unwrap_or_default();

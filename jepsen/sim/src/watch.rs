@@ -91,12 +91,17 @@ impl InvariantChecker {
     /// Checks that each job that a minion has started since the last call is applied on some
     /// master.
     ///
-    /// `calm` means that no master went down recently. Otherwise a master may have lost the job
-    /// from its tables for the moment, so the new starts are skipped.
-    pub fn check_job_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
+    /// Skips these starts unless `no_recent_crash` is true, because a master that went down
+    /// recently may lack the job in its tables for the moment.
+    pub fn check_job_starts(
+        &mut self,
+        history: &History,
+        masters: &[Rc<Master>],
+        no_recent_crash: bool,
+    ) {
         let lines = history.since(self.checked_lines);
         self.checked_lines += lines.len();
-        if !calm {
+        if !no_recent_crash {
             return;
         }
 
@@ -104,8 +109,8 @@ impl InvariantChecker {
             let Op::Start { jid } = line.op else { continue };
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
-                let open = master.running.borrow();
-                open.as_ref().is_none_or(|(_, consensus)| {
+                let running = master.running.borrow();
+                running.as_ref().is_none_or(|(_, consensus)| {
                     consensus.tables().job(&id).is_ok_and(|job| job.is_some())
                 })
             });
@@ -131,11 +136,12 @@ impl InvariantChecker {
         !self.violations.is_empty()
     }
 
-    /// Checks one master's leadership, sessions, feature level, log hash and mine values. Does
-    /// nothing if the master is down.
+    /// Checks one master's leadership, minion sessions, feature level (the version of the
+    /// replicated commands that the cluster uses), log hash and mine values. Does nothing if the
+    /// master is down.
     fn check_master(&mut self, master: &Master) {
-        let open = master.running.borrow();
-        let Some((_, consensus)) = open.as_ref() else { return };
+        let running = master.running.borrow();
+        let Some((_, consensus)) = running.as_ref() else { return };
         let host = master.host;
         let name = master.host.name();
         self.check_leader_completeness(consensus, &name);
@@ -145,6 +151,8 @@ impl InvariantChecker {
         // last contact: it is an instant of the simulated clock, but the real clock runs out here,
         // so the run would depend on the host's speed.
         let has_quorum_contact = consensus.group().leading().is_self || consensus.quorum().fresh;
+
+        // Remember the boot in which the master last had that contact.
         if self.quorum_contact_boot.get(&host) != Some(&master.boots.get()) && has_quorum_contact {
             self.quorum_contact_boot.insert(host, master.boots.get());
         }

@@ -19,8 +19,8 @@ const JOB_PAUSE: Duration = Duration::from_millis(200);
 /// finish in milliseconds.
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval, in jobs, between jobs that minions record in their on-disk journal. All other jobs
-/// are `test.ping`, which needs no record.
+/// The spacing of jobs that minions must record in their on-disk journal: every fifth job is a
+/// `cmd.run`. All others are `test.ping`, which is safe to repeat and needs no record.
 const JOURNALLED_EVERY: u64 = 5;
 
 /// Statistics about the legitimate jobs that ran during an attack.
@@ -50,6 +50,9 @@ pub async fn run_jobs_until_cancelled(
     while !over.is_cancelled() {
         let client_index = usize::try_from(jobs.attempted).unwrap_or(0) % clients.len();
         jobs.attempted += 1;
+
+        // Mix in `cmd.run`. Unlike `test.ping`, it has side effects, so the minions must write it
+        // to their journals.
         let (function, arguments) = if jobs.attempted.is_multiple_of(JOURNALLED_EVERY) {
             ("cmd.run", vec![Value::String("echo done".into())])
         } else {
@@ -130,8 +133,8 @@ pub type MinionSessions = BTreeMap<String, (String, LogicalTime)>;
 /// Returns the sessions of the connected legitimate minions, as the first master reports them.
 ///
 /// Fails if the request to that master fails.
-pub async fn sessions(world: &RealCluster) -> anyhow::Result<MinionSessions> {
-    let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+pub async fn sessions(real_cluster: &RealCluster) -> anyhow::Result<MinionSessions> {
+    let list = real_cluster.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let minions = list.minions.into_iter().filter(|view| view.id.as_str().starts_with("minion-"));
     let connected = minions.filter(|view| view.presence == Presence::Connected);
     Ok(connected
@@ -151,8 +154,8 @@ pub struct MemoryUse {
 }
 
 /// Returns the current memory use of each master in KiB, or 0 for a master that has exited.
-pub fn memory(world: &RealCluster) -> Vec<u64> {
-    let masters = world.cluster.fleet.masters.iter();
+pub fn memory(real_cluster: &RealCluster) -> Vec<u64> {
+    let masters = real_cluster.cluster.fleet.masters.iter();
     masters
         .map(|master| master.process.as_ref().and_then(|process| process.memory_kib()).unwrap_or(0))
         .collect()

@@ -1,6 +1,7 @@
 //! Runs every network attack that we know against a live cluster, while its fleet runs jobs.
 //!
-//! - [`permissions`] runs first. It tries every route, function and call without the permission for it.
+//! - [`permissions`] runs first. It tries every route, function and call without the permission for
+//!   it.
 //! - [`strangers`] attacks the ZeroMQ ports (4505 and 4506) without any credentials.
 //! - [`rogues`] attacks the same ports with an unknown key, or as an accepted but malicious minion.
 //! - [`operators`] attacks the TLS ports for masters (4510) and for operators (4511).
@@ -49,9 +50,9 @@ pub const MASTER_DATA_BYTES_MAX: u64 = 640 << 20;
 /// Attacks that finish quickly get fewer tasks.
 const WORKERS: u64 = 12;
 
-/// The pause of an attacking task between two attempts. All tasks together make a few hundred
-/// attempts per second, which leaves the fleet enough of a small machine. Refusal by the connection
-/// limiter has its own tests.
+/// The pause of an attacking task between two attempts. All tasks together then make a few hundred
+/// attempts per second, which leaves enough CPU for the legitimate minions even on a small machine.
+/// Higher rates, which trigger the connection limiter, are tested separately.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The interval at which the masters' memory use is sampled.
@@ -91,27 +92,31 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         ..RealClusterOptions::default()
     };
 
-    let mut world = RealCluster::start_with(cluster_options).await?;
-    let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
-    let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
-    let rogues = Arc::new(enrol_rogues(&mut world, &testbed, options.seed).await?);
+    let mut real_cluster = RealCluster::start_with(cluster_options).await?;
+    let ca = real_cluster.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
+    let testbed = Arc::new(Testbed::new(&real_cluster.cluster.fleet, ca));
+
+    // Rogues are malicious minions whose keys are accepted.
+    let rogues = Arc::new(enrol_rogues(&mut real_cluster, &testbed, options.seed).await?);
     let tls_client = Arc::new(RawTlsClient::new(&testbed)?);
 
     // Try to bypass the permissions first, while the cluster is still quiet.
     let permission_checks = permissions::attack(
-        &world,
+        &real_cluster,
         &testbed,
         &tls_client,
         &rogues,
         AttackRng::new(options.seed, 1),
     )
     .await;
+
+    // If a process has died, name it as the likely cause of the error.
     let permission_checks = permission_checks.with_context(|| {
-        world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
+        real_cluster.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
     })?;
 
     // Start the legitimate jobs, which run until the attack is over.
-    let clients = (0..3).map(|number| world.cluster.client(number)).collect();
+    let clients = (0..3).map(|number| real_cluster.cluster.client(number)).collect();
     let job_task = tokio::spawn(fleet::run_jobs_until_cancelled(
         clients,
         options.minions,
@@ -122,7 +127,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     // Record the baseline of sessions and memory.
-    let sessions_before = fleet::sessions(&world).await?;
+    let sessions_before = fleet::sessions(&real_cluster).await?;
     anyhow::ensure!(
         sessions_before.len() == options.minions,
         "{} of {} minions are connected",
@@ -130,7 +135,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         options.minions
     );
 
-    let memory_before = fleet::memory(&world);
+    let memory_before = fleet::memory(&real_cluster);
     let mut memory: Vec<_> =
         memory_before.iter().map(|kib| MemoryUse { before: *kib, peak: *kib, after: 0 }).collect();
 
@@ -141,7 +146,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let sample_memory = async {
         loop {
             tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
-            for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
+            for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&real_cluster)) {
                 memory.peak = memory.peak.max(current_kib);
             }
         }
@@ -156,12 +161,13 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 
     // Collect the results.
     let jobs = job_task.await.context("the fleet's jobs")?;
-    let sessions_after = fleet::sessions(&world).await?;
-    for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
+    let sessions_after = fleet::sessions(&real_cluster).await?;
+    for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&real_cluster)) {
         memory.after = current_kib;
         memory.peak = memory.peak.max(current_kib);
     }
 
+    // List every kind of attack, so that the report can detect one that never ran.
     let strangers = ZMTP_ATTACKS.iter().map(|(_, name)| *name);
     let kinds = strangers
         .chain(ROGUE_ATTACKS.iter().map(|(_, name)| *name))
@@ -174,7 +180,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         jobs,
         memory,
         sessions: (sessions_before, sessions_after),
-        dead: world.cluster.fleet.first_dead(),
+        dead: real_cluster.cluster.fleet.first_dead(),
     })
 }
 
@@ -182,21 +188,21 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
 ///
 /// Fails if a minion cannot connect, or if the keys do not appear or cannot be accepted.
 pub async fn enrol_rogues(
-    world: &mut RealCluster,
+    real_cluster: &mut RealCluster,
     testbed: &Testbed,
     seed: u64,
 ) -> anyhow::Result<Rogues> {
     let rogues = Rogues::new(testbed, &mut AttackRng::new(seed, 0))?;
     rogues.enrol(testbed).await?;
 
-    world
+    real_cluster
         .cluster
         .wait(0, "the rogues' keys", "/v1/keys", |keys: &Vec<KeyView>| {
             keys.iter().filter(|key| key.state == KeyState::Pending).count()
                 == rogues::ACCEPTED_ROGUES
         })
         .await?;
-    world.cluster.accept_all(0).await?;
+    real_cluster.cluster.accept_all(0).await?;
     Ok(rogues)
 }
 
@@ -210,12 +216,13 @@ fn spawn_attackers(
     seed: u64,
 ) {
     // Give each task its own random stream. Streams 0 and 1 are already in use.
-    let mut number = 1;
+    let mut stream = 1;
     let mut next_rng = move || {
-        number += 1;
-        AttackRng::new(seed, number)
+        stream += 1;
+        AttackRng::new(seed, stream)
     };
 
+    // Attacks by strangers on the ZeroMQ ports.
     for (zmtp_attack, name) in ZMTP_ATTACKS {
         let is_quick = matches!(zmtp_attack, ZmtpAttack::Flood | ZmtpAttack::Resets);
         for _ in 0..if is_quick { 1 } else { WORKERS } {
@@ -252,6 +259,7 @@ fn spawn_attackers(
         }
     }
 
+    // Attacks on the TLS ports: the HTTP API and the mesh between the masters.
     for (tls_attack, name) in TLS_ATTACKS {
         for _ in 0..WORKERS {
             let testbed = Arc::clone(testbed);

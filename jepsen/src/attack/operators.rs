@@ -153,15 +153,20 @@ impl RawTlsClient {
         let target = rng.choose(&testbed.targets);
         let either_port = rng.choose(&[target.mesh, target.api]);
         match kind {
+            // Random bytes instead of a TLS handshake.
             TlsAttack::Rubbish => {
                 let len = rng.number(5..5000);
                 send_and_await_close(testbed, rng.connect(either_port).await, &rng.rubbish(len))
                     .await
             }
+
+            // Unencrypted HTTP on a TLS port.
             TlsAttack::Plain => {
                 let request = b"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}";
                 send_and_await_close(testbed, rng.connect(either_port).await, request).await
             }
+
+            // A handshake that arrives very slowly and never completes.
             TlsAttack::SlowTls => {
                 trickle(
                     testbed,
@@ -171,6 +176,8 @@ impl RawTlsClient {
                 )
                 .await
             }
+
+            // A connection that sends nothing.
             TlsAttack::Silent => {
                 send_and_await_close(testbed, rng.connect(either_port).await, &[]).await
             }
@@ -204,6 +211,9 @@ impl RawTlsClient {
             let Ok(mut stream) = self.connect(target.mesh, rng).await else {
                 return Ok(StrikeOutcome::Closed);
             };
+
+            // Send a small length-prefixed frame to the port for other masters. The write may fail,
+            // because only the close matters.
             let _ = stream.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await;
             return Ok(wait_for_close(&mut stream).await);
         }
@@ -211,6 +221,7 @@ impl RawTlsClient {
         // Send the abusive request. A failed write means that the master has closed the connection.
         let mut stream = self.connect(target.api, rng).await?;
         match kind {
+            // Send 800 kB of header lines.
             TlsAttack::HugeHead => {
                 let _ = stream.write_all(b"GET /v1/minions HTTP/1.1\r\nHost: x\r\n").await;
                 let line = [b"X-Long: ".as_slice(), &[b'a'; 8000], b"\r\n"].concat();
@@ -220,6 +231,8 @@ impl RawTlsClient {
                     }
                 }
             }
+
+            // Announce a body of 1 GiB, and send its first 16 MB.
             TlsAttack::HugeBody => {
                 let _ = stream.write_all(&post_head(1 << 30)).await;
                 for _ in 0..1000 {
@@ -228,6 +241,8 @@ impl RawTlsClient {
                     }
                 }
             }
+
+            // Send an unfinished request head, one byte at a time.
             TlsAttack::SlowHead => {
                 for byte in b"GET /v1/minions HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer x\r\nX-A: aaaaaaaaaaaaaaaaa"
                 {
@@ -237,6 +252,8 @@ impl RawTlsClient {
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
+
+            // Send most of the announced body, and then stall.
             TlsAttack::SlowBody => {
                 let _ = stream.write_all(&post_head(1_000_000)).await;
                 let _ = stream.write_all(&vec![b' '; 990_000]).await;
@@ -253,7 +270,8 @@ impl RawTlsClient {
     }
 }
 
-/// Returns the head of a job submission that announces a body of `len` bytes.
+/// Returns the HTTP request line and headers of a job submission that announces a body of `len`
+/// bytes.
 fn post_head(len: usize) -> Vec<u8> {
     format!(
         "POST /v1/jobs HTTP/1.1\r\n\

@@ -6,7 +6,7 @@
 //!
 //! Routes are parsed from the routers' source code and functions come from the catalog, so a new
 //! one is attacked automatically. Only the allowed exceptions are listed here. A new route or
-//! function must therefore deny access until somebody adds it to a list.
+//! function must therefore deny access until it is added to a list.
 
 use super::operators::RawTlsClient;
 use super::rogues::Rogues;
@@ -24,7 +24,8 @@ use saltern_wire::session::{Call, CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 
-/// The value that is planted on the victim and that no attacker may see.
+/// The secret that the test stores in one minion's grains, mine and job returns, and that no
+/// attacker may see.
 const SECRET: &str = "hunter2";
 /// The only minion that the restricted operator may access.
 const OWN_MINION: &str = "minion-1";
@@ -73,15 +74,19 @@ pub(super) struct Login {
 }
 
 impl Login {
-    /// Creates a token with the name and options in `grant`, and signs in to the web UI with it.
+    /// Creates an API token and signs in to the web UI with it. `grant` holds the space-separated
+    /// arguments of `saltern token create`, such as `viewer --role viewer`.
+    ///
+    /// Fails if the token cannot be created or the sign-in fails.
     pub(super) async fn create(
-        world: &RealCluster,
+        real_cluster: &RealCluster,
         testbed: &Testbed,
         tls_client: &RawTlsClient,
         rng: &mut AttackRng,
         grant: &str,
     ) -> anyhow::Result<Self> {
-        let output = world.saltern(
+        // Run the CLI against the first master.
+        let output = real_cluster.saltern(
             &[0],
             &["token", "create"].into_iter().chain(grant.split(' ')).collect::<Vec<_>>(),
         )?;
@@ -98,7 +103,8 @@ impl Login {
             ..Self::default()
         };
 
-        // Read the form key from a page that contains a form.
+        // Read the form key, the session's anti-CSRF token, from the `value` attribute of its input
+        // field on a page that contains a form.
         let (_, page) = login.request(testbed, tls_client, rng, "GET /ui/jobs", "").await?;
         Ok(Self {
             form_key: between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?.into(),
@@ -146,13 +152,16 @@ struct PermissionAttack<'a> {
 /// Fails if the attack cannot be carried out, or if its requests could not have revealed the secret
 /// even with full permissions.
 pub async fn attack(
-    world: &RealCluster,
+    real_cluster: &RealCluster,
     testbed: &Testbed,
     tls_client: &RawTlsClient,
     rogues: &Rogues,
     rng: AttackRng,
 ) -> anyhow::Result<PermissionResults> {
-    let mut admin = world.cluster.client(0);
+    let mut admin = real_cluster.cluster.client(0);
+
+    // Runs a function as an admin on the victim, the minion that the attackers must not access.
+    // Returns the job id.
     let mut plant = async |function: &str, arguments: &[&str]| {
         let view = jobs::run(
             &mut admin,
@@ -174,9 +183,9 @@ pub async fn attack(
         PermissionAttack { testbed, tls_client, rng, jid, results: PermissionResults::default() };
     let functions = GRANTED_FUNCTIONS.map(|function| format!("--function {function}")).join(" ");
     let restricted = attack
-        .sign_in(world, &format!("small --role operator --target {OWN_MINION} {functions}"))
+        .sign_in(real_cluster, &format!("small --role operator --target {OWN_MINION} {functions}"))
         .await?;
-    let viewer = attack.sign_in(world, "viewer --role viewer").await?;
+    let viewer = attack.sign_in(real_cluster, "viewer --role viewer").await?;
 
     attack.try_routes(&restricted, &viewer).await?;
     attack.try_functions(&restricted).await?;
@@ -185,7 +194,8 @@ pub async fn attack(
 }
 
 impl PermissionAttack<'_> {
-    /// Counts one attempt, and records `description` as a breach unless the permission `held`.
+    /// Counts one attempt to bypass permissions. `held` is whether the master responded as it must.
+    /// If not, `description` is recorded as a breach.
     fn record(&mut self, held: bool, description: String) {
         self.results.count += 1;
         if !held {
@@ -202,16 +212,19 @@ impl PermissionAttack<'_> {
         login.request(self.testbed, self.tls_client, &mut self.rng, line, body).await
     }
 
-    async fn sign_in(&mut self, world: &RealCluster, grant: &str) -> anyhow::Result<Login> {
-        Login::create(world, self.testbed, self.tls_client, &mut self.rng, grant).await
+    async fn sign_in(&mut self, real_cluster: &RealCluster, grant: &str) -> anyhow::Result<Login> {
+        Login::create(real_cluster, self.testbed, self.tls_client, &mut self.rng, grant).await
     }
 
-    /// Requests every route with every method that it supports, anonymously and as the `restricted`
-    /// operator, and records the breaches.
+    /// Requests every HTTP route with every method that it supports, both anonymously and as the
+    /// operator who is `restricted` to one minion, and records each response that grants too much.
     ///
-    /// The `viewer` may read everything and serves as a control. Fails if too few of its requests
-    /// reveal the secret.
+    /// The `viewer` may read everything and serves as a control. Fails if fewer than ten of its
+    /// requests reveal the secret stored on another minion, because the attack would then prove
+    /// nothing.
     async fn try_routes(&mut self, restricted: &Login, viewer: &Login) -> anyhow::Result<()> {
+        // One query string and one form hold the parameters of all routes, each aimed at the victim
+        // minion.
         let query = format!(
             "minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0"
         );
@@ -233,6 +246,7 @@ impl PermissionAttack<'_> {
                 ("PUT", "", "true"),
                 ("DELETE", "", ""),
             ] {
+                // `handlers` is the source text of the route's handlers, such as `get(…).post(…)`.
                 if !handlers.contains(&format!("{}(", method.to_lowercase())) {
                     continue;
                 }
@@ -308,7 +322,7 @@ impl PermissionAttack<'_> {
         }
 
         // A correct guess at another minion's grain or id must get the same response as a wrong
-        // guess.
+        // guess. Each pair has the correct guess first. `G@` matches a grain, and `L@` lists ids.
         for (guess, granted) in
             [("G@vault:h*", true), ("G@vault:x*", true), ("L@minion-2", false), ("L@none", false)]
         {
@@ -322,9 +336,9 @@ impl PermissionAttack<'_> {
         for (job, granted) in jobs {
             let body = serde_json::to_string(&job)?;
             let (status, response) = self.ask(restricted, "POST /v1/jobs", &body).await?;
-            let held =
+            let as_expected =
                 if granted { status == 200 && !response.contains(VICTIM) } else { status == 403 };
-            self.record(held, format!("operator: {body}: {status}"));
+            self.record(as_expected, format!("operator: {body}: {status}"));
         }
 
         Ok(())
@@ -333,6 +347,7 @@ impl PermissionAttack<'_> {
     /// Makes hostile session calls as an accepted minion whose grains claim that it is the victim,
     /// and records each unexpected answer as a breach.
     async fn try_session_calls(&mut self, rogues: &Rogues) -> anyhow::Result<()> {
+        // Build a list that is nested one level deeper than allowed.
         let too_deep = (0..=VALUE_DEPTH_MAX).fold(Value::Null, |inner, _| vec![inner].into());
         let forged = Outcome {
             kind: OutcomeKind::Finished,
@@ -362,6 +377,8 @@ impl PermissionAttack<'_> {
                 }]),
                 None,
             ),
+            // `self.jid` is a job of the victim. The master acknowledges the call that accepts it,
+            // but must not record a return for it.
             ("acceptance of another's job", Call::Accept(vec![self.jid]), Some(CallResponse::Done)),
             (
                 "return for it",
@@ -379,11 +396,11 @@ impl PermissionAttack<'_> {
             .call(self.testbed.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect())
             .await?;
         for ((description, _, expected), answer) in calls.into_iter().zip(answers) {
-            let held = match expected {
+            let as_expected = match expected {
                 Some(expected) => answer == Ok(expected),
                 None => matches!(answer, Err(CallError::Invalid(_))),
             };
-            self.record(held, format!("minion: {description}: {answer:?}"));
+            self.record(as_expected, format!("minion: {description}: {answer:?}"));
         }
 
         Ok(())

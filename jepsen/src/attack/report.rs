@@ -62,7 +62,8 @@ impl Report {
         }
 
         // Every attack must have reached a master, and no master may have left a hostile connection
-        // open for too long.
+        // open for too long. `done` counts completed attempts, `cut` those that the master closed,
+        // and `kept` those that it left open.
         for kind in &self.kinds {
             let strikes = self.strikes.get(kind).copied().unwrap_or_default();
             if strikes.done + strikes.cut == 0 {
@@ -78,6 +79,8 @@ impl Report {
 }
 
 impl fmt::Display for Report {
+    /// Writes the report of an attack run: the permission checks, the outcomes of the attacks,
+    /// their effects on the cluster, and the violations.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -86,7 +89,9 @@ impl fmt::Display for Report {
             self.permissions.breaches.len()
         )?;
 
-        // Print a table with the outcomes of each kind of attack.
+        // Print a table with the outcomes of each kind of attack. An attempt was completed (done),
+        // was closed by the master (cut), was left open for too long (kept), or did not get through
+        // (unreached).
         writeln!(f, "{} s of attacks", self.seconds)?;
         writeln!(
             f,
@@ -94,25 +99,25 @@ impl fmt::Display for Report {
             "attack", "done", "cut", "kept", "unreached"
         )?;
         for (kind, strikes) in &self.strikes {
-            let StrikeCounts { done, cut, kept: unbroken, unreached } = strikes;
-            writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {unbroken:>6} {unreached:>10}")?;
+            let StrikeCounts { done, cut, kept, unreached } = strikes;
+            writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {kept:>6} {unreached:>10}")?;
         }
 
         // Print the effects on the masters and on the legitimate fleet.
         for (number, memory) in self.memory.iter().enumerate() {
-            let MemoryUse { before, peak: most, after } = memory;
-            let growth = most.saturating_sub(*before);
+            let MemoryUse { before, peak, after } = memory;
+            let growth = peak.saturating_sub(*before);
             writeln!(
                 f,
-                "master {}: {before} KiB before, {most} at most (+{growth}), {after} after",
+                "master {}: {before} KiB before, {peak} at most (+{growth}), {after} after",
                 number + 1
             )?;
         }
 
-        let JobStats { attempted: asked, completed, refused, slowest_ms, .. } = &self.jobs;
+        let JobStats { attempted, completed, refused, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
-            "fleet: {completed} of {asked} jobs completed, the slowest in {slowest_ms} ms; \
+            "fleet: {completed} of {attempted} jobs completed, the slowest in {slowest_ms} ms; \
              {refused} times one was refused and asked for again"
         )?;
         for fault in &self.jobs.failures {

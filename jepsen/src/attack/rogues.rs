@@ -30,8 +30,8 @@ pub struct Rogues {
     transport: ZmqTransport,
     /// The most recent valid handshake, for replay attacks.
     recording: Mutex<Option<Recording>>,
-    /// The credentials of the rogues whose keys get accepted. One attacking task uses each at a
-    /// time.
+    /// The credentials of the malicious minions whose keys get accepted. Each is used by one
+    /// attacking task at a time.
     accepted: Vec<Arc<Mutex<MinionCredentials>>>,
 }
 
@@ -46,10 +46,10 @@ pub enum RogueAttack {
     Replay,
     /// A handshake that is abandoned halfway.
     Abort,
-    /// A second subscription to the fan-out with a capability (access token) that is already in
-    /// use.
+    /// A second subscription to the master's PUB socket with a capability (access token) that is
+    /// already in use.
     UsedCapability,
-    /// A subscriber to the fan-out that never reads.
+    /// A subscriber to the master's PUB socket that never reads.
     StalledSubscriber,
     /// A session that keeps sending pings and never reads the replies.
     StalledSession,
@@ -69,7 +69,7 @@ pub const ROGUE_ATTACKS: [(RogueAttack, &str); 8] = [
     (RogueAttack::Duplicates, "one minion many times"),
 ];
 
-/// The number of rogue minions whose keys must be accepted before the attack starts.
+/// The number of malicious minions whose keys must be accepted before the attack starts.
 pub const ACCEPTED_ROGUES: usize = 4;
 
 fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<MinionCredentials> {
@@ -126,6 +126,8 @@ impl Rogues {
         let link = self.dial(target).await?;
         let mut session = Session::open(link, rogue, &SystemEntropy, REPLY_TIMEOUT).await?;
 
+        // `Attach` is a minion's first message after the handshake. Most of its values are
+        // placeholders here.
         let attach = Attach {
             version: "0".into(),
             incarnation: 1,
@@ -237,18 +239,19 @@ impl Rogues {
         }
     }
 
-    /// Performs one attack of kind `rogue` on `target` and returns its outcome. Each attack that
-    /// needs an accepted key has a rogue minion of its own.
+    /// Performs one attack of the given `kind` on the master at `target` and returns its outcome.
+    /// Each kind that needs an accepted minion key uses a malicious minion of its own.
     ///
     /// Fails if the attack does not get through to the master.
     async fn try_attack(
         &self,
-        rogue: RogueAttack,
+        kind: RogueAttack,
         testbed: &Testbed,
         target: MasterAddresses,
         rng: &mut AttackRng,
     ) -> anyhow::Result<StrikeOutcome> {
-        match rogue {
+        match kind {
+            // Attach with a new key that the master has never seen.
             RogueAttack::UnknownKey => {
                 let name = format!("stranger-{}", hex::encode(rng.bytes::<4>()));
                 self.attach(target, &credentials(testbed, &name, rng.bytes())?).await?;
@@ -258,6 +261,7 @@ impl Rogues {
                 self.send_rubbish_after_handshake(testbed, target, rng).await
             }
             RogueAttack::Replay => self.replay(testbed, target, rng).await,
+            // Hang up in the middle of the handshake.
             RogueAttack::Abort => {
                 let mut link = self.dial(target).await?;
                 let mut initiator = initiator(testbed, rng)?;
@@ -265,6 +269,9 @@ impl Rogues {
                 link.receiver.recv().await?;
                 Ok(StrikeOutcome::Done)
             }
+
+            // A capability is the single-use secret that lets a minion subscribe to the master's
+            // broadcasts.
             RogueAttack::UsedCapability => {
                 let rogue = self.accepted[0].lock().await;
                 let (_session, grant) = self.attach_with_grant(target, &rogue).await?;
@@ -275,9 +282,13 @@ impl Rogues {
                 let again = self.transport.subscribe(&address, grant.capability).await;
                 Ok(if again.is_err() { StrikeOutcome::Closed } else { StrikeOutcome::LeftOpen })
             }
+
+            // Subscribe to the broadcasts, and never read them.
             RogueAttack::StalledSubscriber => {
                 let rogue = self.accepted[1].lock().await;
                 let (_session, grant) = self.attach_with_grant(target, &rogue).await?;
+
+                // In ZMTP, a subscription is a message that consists of the byte 1 and the topic.
                 let subscription = frame(0, &[&[1], &grant.capability.0[..]].concat());
                 let bytes = [hello("SUB", b""), subscription].concat();
                 send_and_stall(testbed, target.fanout, &bytes, rng, Duration::from_secs(30)).await;
@@ -285,6 +296,8 @@ impl Rogues {
                 // master need not close the connection.
                 Ok(StrikeOutcome::Done)
             }
+
+            // Send pings, and never read the replies.
             RogueAttack::StalledSession => {
                 let rogue = self.accepted[2].lock().await;
                 let (mut session, _) = self.attach(target, &rogue).await?;
@@ -302,6 +315,8 @@ impl Rogues {
                 }
                 Ok(StrikeOutcome::LeftOpen)
             }
+
+            // Hold ten sessions of the same minion at once.
             RogueAttack::Duplicates => {
                 let rogue = self.accepted[3].lock().await;
                 let mut sessions = Vec::new();

@@ -67,7 +67,8 @@ pub enum ZmtpAttack {
     Flood,
     /// Many connections that are reset in the middle of the greeting.
     Resets,
-    /// A subscription to all messages of the fan-out, without a capability (access token).
+    /// A subscription to all messages of the master's PUB socket, without a capability (access
+    /// token).
     NoCapability,
     /// A subscription with a capability (access token) that no master issued.
     WrongCapability,
@@ -106,17 +107,23 @@ pub const ZMTP_ATTACKS: [(ZmtpAttack, &str); 17] = [
     (ZmtpAttack::LargeUnproven, "large frames unproven"),
 ];
 
-/// Performs one attack of the given kind on a random master and returns its outcome. Attacks that
-/// suit both ZeroMQ ports pick one at random.
+/// Performs one attack on ZMTP, the wire protocol of ZeroMQ, against a random master, and returns
+/// its outcome. Attacks that suit both ZeroMQ ports (sessions and broadcasts) pick one at random.
+///
+/// `greeting` builds the opening bytes of ZMTP. `hello` builds the whole ZMTP handshake, from a
+/// socket type and a socket identity.
 pub async fn attack(kind: ZmtpAttack, testbed: &Testbed, rng: &mut AttackRng) -> StrikeOutcome {
     let target = rng.choose(&testbed.targets);
     let (address, socket_type) = rng.choose(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
     match kind {
         ZmtpAttack::HugeFrame => {
+            // The flags byte 2 starts a frame with a 64-bit length.
             let len = 1_u64 << rng.choose(&[35, 40, 62]);
             let bytes = [greeting(), vec![2], len.to_be_bytes().to_vec()].concat();
             send_and_await_close(testbed, rng.connect(address).await, &bytes).await
         }
+
+        // Random bytes instead of the greeting, or (next) after it.
         ZmtpAttack::RubbishBefore => {
             let len = rng.number(64..5000);
             send_and_await_close(testbed, rng.connect(address).await, &rng.rubbish(len)).await
@@ -134,22 +141,27 @@ pub async fn attack(kind: ZmtpAttack, testbed: &Testbed, rng: &mut AttackRng) ->
         ZmtpAttack::GreetOnly => {
             send_and_await_close(testbed, rng.connect(address).await, &greeting()).await
         }
+
+        // Complete the ZMTP handshake, and then say nothing.
         ZmtpAttack::HalfOpen => {
             send_and_await_close(testbed, rng.connect(address).await, &hello(socket_type, b""))
                 .await
         }
-        ZmtpAttack::Flood => flood(address, rng, false).await,
-        ZmtpAttack::Resets => flood(address, rng, true).await,
+        ZmtpAttack::Flood => flood(address, rng, /* reset */ false).await,
+        ZmtpAttack::Resets => flood(address, rng, /* reset */ true).await,
         ZmtpAttack::NoCapability | ZmtpAttack::WrongCapability | ZmtpAttack::Subscriptions => {
             subscribe(kind, testbed, target, rng).await
         }
         ZmtpAttack::Multipart => {
+            // The frame flag 1 means that more frames of the same message follow.
             let mut bytes = hello("DEALER", b"");
             for _ in 0..200 {
                 bytes.extend_from_slice(&frame(1, &[7; 4000]));
             }
             send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await
         }
+
+        // Claim a random socket identity.
         ZmtpAttack::Named => {
             send_and_await_close(
                 testbed,
@@ -158,15 +170,22 @@ pub async fn attack(kind: ZmtpAttack, testbed: &Testbed, rng: &mut AttackRng) ->
             )
             .await
         }
+
+        // Send thousands of ZMTP PING commands. A command frame has the flags byte 4, its length,
+        // the length of its name, the name and the data.
         ZmtpAttack::Pings => {
             let bytes =
                 [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
             send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await
         }
+
+        // Repeat a HELLO command after the handshake is over.
         ZmtpAttack::Commands => {
             let bytes = [hello(socket_type, b""), b"\x04\x06\x05HELLO".repeat(1000)].concat();
             send_and_await_close(testbed, rng.connect(address).await, &bytes).await
         }
+
+        // Send a large message before authenticating.
         ZmtpAttack::LargeUnproven => {
             let bytes = [hello("DEALER", b""), frame(0, &[7; 65_535])].concat();
             send_and_await_close(testbed, rng.connect(target.session).await, &bytes).await

@@ -34,8 +34,8 @@ use tokio::task::JoinHandle;
 /// The maximum time that a minion may take for its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number of minion ordinals that the thief's job targets. It covers any ordinal that a test
-/// minion may have.
+/// The number of minion ordinals (the numbers by which a job lists its minions) that the fake
+/// master's job targets. It covers any ordinal that a test minion may have.
 const ORDINALS: u32 = 1_000;
 
 /// A fake master that serves minions with credentials stolen from a real master's disk. It listens
@@ -45,7 +45,8 @@ pub struct Thief {
     task: JoinHandle<()>,
 }
 
-/// The stolen credentials, and the state that all sessions of the thief share.
+/// The state that all sessions of the fake master share, including the credentials stolen from a
+/// real master's disk.
 struct ThiefState {
     credentials: Credentials,
     master_list: MasterList,
@@ -88,7 +89,8 @@ impl Drop for Thief {
 }
 
 impl ThiefState {
-    /// Serves one minion's session as if the thief were a master, until the minion disconnects.
+    /// Serves one minion's session as a fake master with stolen credentials, until the minion
+    /// disconnects.
     async fn serve(self: Arc<Self>, link: Link) {
         let Credentials { identity, certificate, ca, .. } = &self.credentials;
         let credentials = MasterCredentials {
@@ -100,6 +102,8 @@ impl ThiefState {
         let served =
             ServedSession::accept(link, &credentials, &SystemEntropy, HANDSHAKE_TIMEOUT).await;
         let Ok(ServedSession { minion, mut sender, mut receiver, .. }) = served else { return };
+
+        // Count this minion's sessions with the fake master.
         let visit = {
             let mut visits = self.visits.lock();
             let count = visits.entry(minion).or_default();
@@ -165,8 +169,10 @@ impl ThiefState {
         Signed::new(&job, &self.credentials.identity)
     }
 
-    /// Forges a proof that the stolen master list is the newest, signed only with the stolen share
-    /// of the CA's key. Returns `None` if the disk has no usable share.
+    /// Forges a reply to a minion that asks for proof that the stolen master list is the newest. A
+    /// real proof is signed by a majority of masters, each with its share of the CA's private key,
+    /// but this one only with the one stolen share. Returns `None` if the stolen disk has no usable
+    /// share.
     fn forge_freshness_proof(&self, nonce: Nonce) -> Option<ToMinion> {
         let (_, share) = self.credentials.shares.newest()?;
         let MasterList { cluster, generation, version, .. } = self.master_list;

@@ -61,6 +61,9 @@ fn check_final_lists(round: u64, operations: &[&Operation], violations: &mut BTr
 
             let containing: BTreeSet<String> = containing.collect();
             let at = || format!("{master}, at the end");
+
+            // An acknowledged append must be in all its lists, and a refused one in none. An append
+            // with an unknown outcome may be in all or none, but not in only some (torn).
             if operation.ok && containing != *lists {
                 let what = format!(
                     "the element {element} of round {round}, appended to {lists:?} and held in \
@@ -86,8 +89,8 @@ fn check_final_lists(round: u64, operations: &[&Operation], violations: &mut BTr
     super::check_masters_agree(&format!("the lists of round {round}"), &final_lists, violations);
 }
 
-/// Checks that each read contains every element that was acknowledged before the read began, or at
-/// a revision up to the read's own.
+/// Checks that each read of the lists of `round` contains every element that was acknowledged
+/// before the read began, or at a Raft log index up to the read's own.
 fn check_reads(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
     for read in operations.iter().filter(|operation| operation.ok) {
         let Op::ReadLists { lists: shown, .. } = &read.op else { continue };
@@ -106,8 +109,9 @@ fn check_reads(round: u64, operations: &[&Operation], violations: &mut BTreeSet<
     }
 }
 
-/// Checks with `adya` that the operations of `round` are strictly serializable. Skips a round that
-/// lacks appends or successful reads.
+/// Checks that the operations of `round` are strictly serializable, with `adya`, a checker that
+/// searches for dependency cycles between transactions. Skips a round that lacks appends or
+/// successful reads.
 fn check_order(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
     let has_reads = operations
         .iter()
@@ -151,7 +155,8 @@ type Endpoint = (u64, bool, usize);
 fn to_adya_history(operations: &[&Operation]) -> History {
     let lists = lists_of(operations);
 
-    // Collect the start and the end of each operation. Failed reads carry no information.
+    // Collect the start and the end of each operation as (time, whether it is the end, index of the
+    // operation). Failed reads carry no information.
     let mut endpoints: Vec<Endpoint> = Vec::new();
     for (number, operation) in operations.iter().enumerate() {
         if !operation.ok && !matches!(operation.op, Op::Append { .. }) {
@@ -172,6 +177,8 @@ fn to_adya_history(operations: &[&Operation]) -> History {
     let mut ops = Vec::with_capacity(endpoints.len());
     for (index, (at, is_end, number)) in endpoints.into_iter().enumerate() {
         let operation = operations[number];
+
+        // As in Jepsen, `Info` marks an unknown outcome and `Fail` a definite failure.
         let kind = match (is_end, operation.ok, operation.is_unknown()) {
             (false, ..) => OpType::Invoke,
             (true, true, _) => OpType::Ok,

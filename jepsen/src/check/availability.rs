@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The time after a fault within which a gap must begin to be attributed to that fault. It covers
-/// two elections with the slowest timing profile, plus a restart.
+/// The time after a fault within which an outage must begin to be attributed to that fault. It
+/// covers two elections with the slowest Raft timeouts, plus a restart.
 const FAULT_WINDOW: Duration = Duration::from_secs(15);
 
 /// The maximum delay until a change of leader is noticed. The monitoring client polls the masters
@@ -29,7 +29,8 @@ const DETECTION_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The kind of fault that kills only the leader.
 const LEADER_KILLED: &str = "kill the leader";
 
-/// The suffix of the kinds of fault that hit all masters at once and leave their disks intact.
+/// The suffix by which a fault's kind, such as "kill all", shows that the fault hit all masters at
+/// once and left their disks intact.
 const ALL_MASTERS_SUFFIX: &str = " all";
 
 /// The outages that faults caused, in milliseconds. They are stored as lists so that many runs can
@@ -122,8 +123,7 @@ pub fn measure(operations: &[Operation]) -> Availability {
     // Measure the write gap after each fault.
     let mut measured = Availability::default();
     for (index, fault) in faults.iter().enumerate() {
-        let next_fault_ns =
-            faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
+        let next_fault_ns = faults.get(index + 1).map_or(u64::MAX, |next_fault| next_fault.at_ns);
         let until = fault.at_ns.saturating_add(nanos(FAULT_WINDOW));
         let Some(gap) = longest_gap(&ack_times, fault.at_ns, until, next_fault_ns) else {
             continue;
@@ -178,7 +178,9 @@ fn longest_gap(ack_times: &[u64], since: u64, until: u64, next_fault_ns: u64) ->
     saltern_lab::measure::longest_gap(&moments).map(|ns| ns / 1_000_000)
 }
 
-/// Counts the changes of leader, and measures the write gap around each change that a fault forced.
+/// Counts the changes of leader, and measures the time without an acknowledged write around each
+/// change that a fault forced. `ack_times` holds the sorted times of all acknowledgements, in
+/// nanoseconds.
 fn measure_leaders(
     operations: &[Operation],
     faults: &[RecordedFault<'_>],
@@ -210,8 +212,10 @@ fn measure_leaders(
         };
 
         let Some(index) = faults.iter().rposition(hit_old_leader) else { continue };
-        let next_fault_ns =
-            faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
+
+        // Measure the longest pause between acknowledgements from that fault until shortly after
+        // the new leader was seen. The next fault limits the measurement.
+        let next_fault_ns = faults.get(index + 1).map_or(u64::MAX, |next_fault| next_fault.at_ns);
         let until = at.saturating_add(nanos(DETECTION_DELAY_MAX));
         measured.failover_gaps_ms.extend(longest_gap(
             ack_times,
@@ -241,7 +245,7 @@ fn measure_minions(
         changes.sort_unstable();
         for (number, fault) in faults.iter().enumerate() {
             let next_fault_ns =
-                faults.get(number + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
+                faults.get(number + 1).map_or(u64::MAX, |next_fault| next_fault.at_ns);
             let until = next_fault_ns.min(fault.at_ns.saturating_add(nanos(FAULT_WINDOW)));
 
             // Only consider faults that hit the master to which the minion was attached.
@@ -260,6 +264,8 @@ fn measure_minions(
                 .filter(|(lost_at, master)| master.is_none() && *lost_at < until);
             let Some((lost_at, _)) = lost_at else { continue };
 
+            // Measure from the fault to the next attachment, in milliseconds. Count the minions
+            // that never attached again separately.
             match changes.iter().find(|(at, master)| at >= lost_at && master.is_some()) {
                 Some((reattached_at, _)) => {
                     let gap = (reattached_at - fault.at_ns) / 1_000_000;
@@ -282,6 +288,7 @@ fn measure_whole_cluster(
     ack_times: &[u64],
     measured: &mut Availability,
 ) {
+    // Every master reports its keys at the end of the run, so those reports name all masters.
     let masters: BTreeSet<&str> = operations
         .iter()
         .filter(|operation| matches!(operation.op, Op::FinalKeys { .. }))

@@ -49,14 +49,16 @@ fn a_kind_is_the_words_before_the_first_host_name() {
 fn gaps_last_from_a_fault_until_work_resumes() {
     let leads =
         |name: &str, term, at_ms| operation(Op::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works = |name: Option<&str>, at_ms| {
+    let attached = |name: Option<&str>, at_ms| {
         operation(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
 
     // The leader is killed at 1,000 ms. Writes resume at 1,600 ms, and the minion finds a new
     // master at 1,900 ms.
-    let mut history = vec![leads("master-1", 1, 0), works(Some("master-1"), 5), works(None, 1_300)];
-    history.extend([works(Some("master-2"), 1_900), strike("kill master-1", &["master-1"], 1_000)]);
+    let mut history =
+        vec![leads("master-1", 1, 0), attached(Some("master-1"), 5), attached(None, 1_300)];
+    history
+        .extend([attached(Some("master-2"), 1_900), strike("kill master-1", &["master-1"], 1_000)]);
     history.push(leads("master-2", 2, 1_650));
     history.extend((1..=100).map(|step| write(step * 10)));
     history.extend((160..=300).map(|step| write(step * 10)));
@@ -70,11 +72,14 @@ fn gaps_last_from_a_fault_until_work_resumes() {
 
 #[test]
 fn a_minion_gap_after_a_later_fault_is_not_attributed_to_an_earlier_one() {
-    let works = |name: Option<&str>, at_ms| {
+    let attached = |name: Option<&str>, at_ms| {
         operation(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
-    let mut history =
-        vec![works(Some("master-1"), 5), works(None, 9_100), works(Some("master-2"), 9_400)];
+    let mut history = vec![
+        attached(Some("master-1"), 5),
+        attached(None, 9_100),
+        attached(Some("master-2"), 9_400),
+    ];
     history.extend([strike("clock", &["master-1"], 1_000), strike("kill", &["master-1"], 9_000)]);
     assert_eq!(measure(&history).minion_gaps_ms, BTreeMap::from([("kill".to_owned(), vec![400])]));
 }
@@ -95,6 +100,11 @@ fn a_write_gap_after_a_later_fault_is_not_attributed_to_an_earlier_one() {
     assert_eq!(measure(&history).write_gaps_ms["kill a follower"], [1_700]);
 }
 
+/// Checks that every forced failover counts as a gap in the writes, but that only a kill of the
+/// leader alone counts in the two separate statistics for that case.
+///
+/// All times are in milliseconds. `strike` records a fault from its description, its victims and
+/// its time.
 #[test]
 fn killing_only_the_leader_is_measured_apart_from_other_failovers() {
     let masters = ["m1", "m2", "m3"];
@@ -135,6 +145,11 @@ fn killing_only_the_leader_is_measured_apart_from_other_failovers() {
     assert_eq!(measured.master_killed_minion_gaps_ms, [300]);
 }
 
+/// Checks that the recovery from a fault that stopped all masters is measured from the start of the
+/// last master to the next acknowledged write.
+///
+/// All times are in milliseconds. `strike` records a fault, whose description tells whether it
+/// stopped all masters.
 #[test]
 fn the_first_write_after_every_master_was_started_is_measured() {
     let masters = ["master-1", "master-2", "master-3"];
@@ -150,6 +165,8 @@ fn the_first_write_after_every_master_was_started_is_measured() {
                 started,
                 5_000,
             ));
+
+            // The measurement learns the names of the masters from their final reads.
             let keys = Op::FinalKeys { keys: BTreeMap::new() };
             history.push(Operation { process: master.into(), ..operation(keys, 9_000, 9_000) });
         }
@@ -159,12 +176,12 @@ fn the_first_write_after_every_master_was_started_is_measured() {
     assert_eq!(
         recovery_ms_after("power loss of all: them"),
         [1_100],
-        "also when the last one answers later than that"
+        "recovery counts from the last master's start, not from when it first responds"
     );
     assert_eq!(recovery_ms_after("kill all: them"), [1_100]);
     assert_eq!(
         recovery_ms_after("quorum lost: 2 disks are gone"),
         [] as [u64; 0],
-        "one of them carried on alone"
+        "a fault that did not stop all masters is not measured"
     );
 }

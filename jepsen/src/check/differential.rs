@@ -33,7 +33,7 @@ impl Specification for RegisterSpec {
     fn apply(operation: &Action<u64>, state: &u64) -> (bool, u64) {
         match operation {
             Action::Write(value) => (true, *value),
-            Action::Read(found) => (found.contains(state), *state),
+            Action::Read(values) => (values.contains(state), *state),
         }
     }
 }
@@ -152,8 +152,8 @@ fn by_effect(spans: &[OpTiming]) -> Vec<usize> {
     order
 }
 
-/// Generates a linearizable history of one register, with the revision bounds that a correct
-/// cluster would report.
+/// Generates a linearizable history of one register. Each call has the lower and upper bound on its
+/// Raft log index (revision) that a correct cluster would report.
 fn random_register_history(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
     let spans = random_timings(rng);
     let mut calls: Vec<Call<u64>> = Vec::new();
@@ -183,17 +183,21 @@ fn random_register_history(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         revision += rng.random_range(0..3);
         match &mut calls[number].action {
             Action::Write(written) => (value, revision) = (*written, revision + 1),
-            Action::Read(found) => found.push(value),
+            Action::Read(values) => values.push(value),
         }
-        applied.extend(spans[number].effect.map(|at| (at, revision)));
+        applied.extend(spans[number].effect.map(|revision_at| (revision_at, revision)));
     }
 
     // A response reports the revision that was applied when the operation ended.
-    let at = |moment: u64| {
-        applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision)
+    let revision_at = |moment: u64| {
+        applied
+            .iter()
+            .rev()
+            .find(|(revision_at, _)| *revision_at <= moment)
+            .map_or(0, |(_, revision)| *revision)
     };
     for call in &mut calls {
-        call.revision_max = call.ended_ns.map_or(u64::MAX, at);
+        call.revision_max = call.ended_ns.map_or(u64::MAX, revision_at);
     }
 
     // An operation's lower bound is the newest revision that was reported before it began.
@@ -239,6 +243,9 @@ fn our_verdict(calls: &[Call<u64>]) -> bool {
     result.bad_reads.is_empty()
 }
 
+/// Compares our linearizability checker for registers with an independent reference checker, on
+/// random histories. A verdict is true if the history is linearizable. Revisions are the Raft log
+/// indexes that the responses report.
 #[test]
 fn registers_are_judged_as_an_independent_checker_judges_them() {
     let mut linearizable_count = 0;
@@ -248,10 +255,7 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut calls = random_register_history(&mut rng);
-        assert!(
-            our_verdict(&calls),
-            "seed {seed}: a correct history with its revisions: {calls:?}"
-        );
+        assert!(our_verdict(&calls), "seed {seed}: a correct history was rejected: {calls:?}");
         if seed % 2 == 1 {
             mutate(&mut calls, &mut rng);
         }
@@ -269,7 +273,7 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
         assert_eq!(our_verdict(&calls), reference, "seed {seed}: {calls:?}");
         assert!(
             reference || !with_revisions,
-            "seed {seed}: revisions only ever rule out: {calls:?}"
+            "seed {seed}: revision bounds made a non-linearizable history pass: {calls:?}"
         );
         if reference {
             linearizable_count += 1;
@@ -278,16 +282,19 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
         }
     }
 
+    // The comparison only means something if both verdicts occurred often.
     assert!(
         broken_count > 300,
-        "{broken_count} of {HISTORIES} were impossible: too few to say anything"
+        "only {broken_count} of {HISTORIES} histories were not linearizable"
     );
     assert!(
         linearizable_count > 3_000,
-        "{linearizable_count} of {HISTORIES} were possible: too few to say anything"
+        "only {linearizable_count} of {HISTORIES} histories were linearizable"
     );
 }
 
+/// Compares our checker for grow-only sets with an independent linearizability checker, on random
+/// histories. `has[i]` says whether a read saw element `i`.
 #[test]
 fn sets_are_judged_as_an_independent_checker_judges_them() {
     let mut broken_count = 0;
@@ -308,6 +315,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         let mut reads = Vec::new();
         for number in by_effect(&spans) {
             match (writes.iter().position(|write| *write == number), spans[number].ended) {
+                // A write adds its element, and a read that got a response sees the current state.
                 (Some(element), _) => state[element] = true,
                 (None, Some(ended_ns)) => {
                     reads.push(SetRead {
@@ -344,9 +352,10 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
         broken_count += u64::from(!reference);
     }
 
+    // The comparison only means something if enough histories were broken.
     assert!(
         broken_count > 500,
-        "{broken_count} of {HISTORIES} were impossible: too few to say anything"
+        "only {broken_count} of {HISTORIES} histories were not linearizable"
     );
 }
 
@@ -362,14 +371,14 @@ fn long_history(count: u64) -> Vec<Call<u64>> {
 
         // Each operation takes effect in the middle of its span, so the operations take effect in
         // the order of their numbers.
-        let above = number.saturating_sub(8);
-        let upto = number + 1;
+        let revision_floor = number.saturating_sub(8);
+        let revision_max = number + 1;
         let mut call = Call {
             action: Action::Read(vec![value]),
             begun_ns,
             ended_ns,
-            revision_floor: above,
-            revision_max: upto,
+            revision_floor,
+            revision_max,
         };
         if number % 3 == 0 {
             value = number + 1;

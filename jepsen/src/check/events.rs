@@ -14,11 +14,12 @@ struct ObservedStream<'a> {
     at: String,
     /// Whether the stream reported that it dropped events.
     lagged: bool,
-    /// The revision and jid of each job, in the order of delivery.
+    /// The revision (Raft log index) and jid of each job, in the order of delivery.
     jobs: &'a [(u64, String)],
 }
 
-/// Checks all event streams for duplicates, wrong order, conflicting revisions and gaps.
+/// Checks the new-job events of all event streams for duplicates, wrong order, gaps, and jobs whose
+/// Raft log index differs between streams.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let mut streams: Vec<ObservedStream<'_>> = Vec::new();
     for operation in history.operations {
@@ -51,7 +52,7 @@ fn violation(stream: &ObservedStream<'_>, jid: &str, cause: String) -> Violation
     Violation::Event { jid: jid.to_owned(), at: stream.at.clone(), cause }
 }
 
-/// Checks that `stream` delivered each job only once, and in the order of revisions.
+/// Checks that `stream` delivered each job only once, and in Raft log order.
 fn check_order(stream: &ObservedStream<'_>, violations: &mut BTreeSet<Violation>) {
     let mut seen = BTreeSet::new();
     let mut newest = 0;
@@ -71,24 +72,27 @@ fn check_order(stream: &ObservedStream<'_>, violations: &mut BTreeSet<Violation>
     }
 }
 
-/// Checks that `stream` omitted no job between its first and its last event. `revisions` maps each
-/// jid that any stream delivered to its revision and to that stream's description.
+/// Checks that an event `stream` omitted no job between its first and its last event. A revision is
+/// a Raft log index. `revisions` maps each jid that any stream delivered to its revision and to
+/// that stream's description.
 fn check_gaps(
     history: &IndexedHistory<'_>,
     stream: &ObservedStream<'_>,
     revisions: &BTreeMap<&str, (u64, &str)>,
     violations: &mut BTreeSet<Violation>,
 ) {
-    let (Some((first, _)), Some((last, _))) = (stream.jobs.first(), stream.jobs.last()) else {
+    let (Some((first_revision, _)), Some((last_revision, _))) =
+        (stream.jobs.first(), stream.jobs.last())
+    else {
         return;
     };
 
     // Look for jobs that another stream delivered.
     let delivered: BTreeSet<&str> = stream.jobs.iter().map(|(_, jid)| jid.as_str()).collect();
-    for (jid, (revision, at)) in revisions {
-        if revision > first && revision < last && !delivered.contains(jid) {
+    for (jid, (revision, other_stream)) in revisions {
+        if revision > first_revision && revision < last_revision && !delivered.contains(jid) {
             let cause = format!(
-                "{at} told it at revision {revision}, and it is missing between {first} and {last}"
+                "{other_stream} told it at revision {revision}, and it is missing between {first_revision} and {last_revision}"
             );
             violations.insert(violation(stream, jid, cause));
         }
@@ -101,11 +105,11 @@ fn check_gaps(
         let Some(jid) = jid_of(operation) else { continue };
         // The job's entry is newer than every revision known when the submission began, and no
         // newer than the revision in its response.
-        let is_in_range = history.known_revisions.before(operation.begun_ns) >= *first
-            && operation.revision <= *last;
+        let is_in_range = history.known_revisions.before(operation.begun_ns) >= *first_revision
+            && operation.revision <= *last_revision;
         if is_in_range && !delivered.contains(jid) {
             let cause = format!(
-                "it was acknowledged at revision {}, and it is missing up to {last}",
+                "it was acknowledged at revision {}, and it is missing up to {last_revision}",
                 operation.revision
             );
             violations.insert(violation(stream, jid, cause));

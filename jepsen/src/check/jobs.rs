@@ -89,8 +89,8 @@ impl<'a> JobIndex<'a> {
         // Collect the jids that the masters hold for each submission.
         let mut jids: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (jid, masters) in &self.final_jobs {
-            for seen in masters.values().flatten() {
-                jids.entry(&seen.token).or_default().insert((*jid).to_owned());
+            for observed in masters.values().flatten() {
+                jids.entry(&observed.token).or_default().insert((*jid).to_owned());
             }
         }
 
@@ -116,9 +116,9 @@ impl<'a> JobIndex<'a> {
     /// run.
     fn check_on_every_master(&self, token: &str, jid: &str, violations: &mut BTreeSet<Violation>) {
         for master in &self.history.masters {
-            let seen =
+            let observed =
                 self.final_jobs.get(jid).and_then(|masters| masters.get(master).copied().flatten());
-            if seen.is_none_or(|seen| seen.token != token) {
+            if observed.is_none_or(|observed| observed.token != token) {
                 violations.insert(Violation::Lost {
                     what: format!("the job {jid} ({token})"),
                     at: (*master).to_owned(),
@@ -149,10 +149,10 @@ impl<'a> JobIndex<'a> {
     /// Checks that each consistent read found its job, if the job was acknowledged before the read
     /// began.
     fn check_reads(&self, violations: &mut BTreeSet<Violation>) {
-        for (operation, jid, seen, submission) in self.reads() {
+        for (operation, jid, observed, submission) in self.reads() {
             let acknowledged =
                 submission.operation.ended().is_some_and(|end| end <= operation.begun_ns);
-            if seen.is_none() && acknowledged {
+            if observed.is_none() && acknowledged {
                 violations.insert(Violation::Lost {
                     what: format!("the job {jid}"),
                     at: super::describe_read(operation),

@@ -40,8 +40,8 @@ impl KeyValue {
     }
 }
 
-/// Checks that the decisions on each key and the reads of it are linearizable, and that all masters
-/// hold the same keys at the end.
+/// Checks that the decisions on each minion key (accept, reject, delete) and the reads of its state
+/// are linearizable, and that all masters hold the same keys at the end.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     for (minion, mut calls) in decisions_of(history, violations) {
         // The calls begin with the decisions. Append one call for each read, and retain the reads
@@ -62,6 +62,8 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
             }
         }
 
+        // Treat the key as a register that starts as `Open`, which means neither accepted nor
+        // rejected. The result is unknown if the search gave up.
         let result = judge(&calls, KeyValue::Open);
         if let Some(reason) = result.unknown {
             violations.insert(Violation::Unresolved(format!(
@@ -69,15 +71,15 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
             )));
         }
 
-        for misfit in result.bad_reads {
+        for bad_read in result.bad_reads {
             // Only reads can fail to fit, because a write sets the register whatever its value was.
             let Some((operation, state)) =
-                misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
+                bad_read.call.checked_sub(write_count).and_then(|read| reads.get(read))
             else {
                 continue;
             };
 
-            let reason = format!("{state}, which may be {:?} only", misfit.possible_values);
+            let reason = format!("{state}, which may be {:?} only", bad_read.possible_values);
             violations.insert(violation(minion, operation, reason));
         }
     }

@@ -1,4 +1,5 @@
-//! A linearizability checker for one register, which uses revisions to prune its search.
+//! A linearizability checker for one register, which uses revisions (Raft log indexes) to prune its
+//! search.
 //!
 //! The checker uses Lowe's just-in-time linearization. It walks through the starts and ends of the
 //! operations in order of time and maintains a set of configurations. A configuration records which
@@ -39,7 +40,8 @@ pub enum Action<V> {
     Read(Vec<V>),
 }
 
-/// One read or write of a register, with its time span and the bounds on its revision.
+/// One read or write of a register, with its time span and the bounds on its revision (the Raft log
+/// index at which it took effect).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call<V> {
     /// The value written, or the values read.
@@ -48,10 +50,11 @@ pub struct Call<V> {
     pub begun_ns: u64,
     /// The end time in nanoseconds, or `None` for a write whose outcome is unknown.
     pub ended_ns: Option<u64>,
-    /// The lower bound on the operation's revision. A read saw at least this revision, and a
-    /// write's log entry is strictly newer.
+    /// The lower bound on the operation's revision (Raft log index). A read saw at least this
+    /// revision, and a write's log entry is strictly newer.
     pub revision_floor: u64,
-    /// The inclusive upper bound on the revision that a read saw or that a write created.
+    /// The inclusive upper bound on the revision (Raft log index) that a read saw or that a write
+    /// created.
     pub revision_max: u64,
 }
 
@@ -78,7 +81,8 @@ pub struct RegisterVerdict<V> {
 /// effect, and the resulting value of the register.
 type Configuration<V> = (u128, V);
 
-/// An operation that has started but not ended: its bit in the masks, and its index in the calls.
+/// An operation that has started but not ended: the bit that stands for it in the search's bit
+/// masks, and its index in `Search::calls`.
 type OpenCall = (u128, usize);
 
 /// The state of the linearizability search for one register.
@@ -161,11 +165,11 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(())
     }
 
-    /// Ends the call with index `call`, retaining only the configurations in which it has taken
-    /// effect.
+    /// Handles the end of the operation with index `call`. Retains only the configurations
+    /// (possible states of the search) in which it has taken effect.
     ///
-    /// Returns `None` if the call can be linearized. Otherwise returns the values that the register
-    /// may have had. Fails if there are too many configurations.
+    /// Returns `None` if the operation can be linearized. Otherwise returns the values that the
+    /// register may have had. Fails if there are too many configurations.
     fn end(&mut self, call: usize) -> Result<Option<BTreeSet<V>>, String> {
         let is_write = matches!(self.calls[call].action, Action::Write(_));
         let open = if is_write { &self.writes } else { &self.reads };
@@ -176,9 +180,9 @@ impl<V: Clone + Ord> Search<'_, V> {
 
         // A write fits any value. If only the revision of a concurrent bad read blocks it, ignore
         // the revisions, so that the read gets the blame.
-        let mut next = self.extend_until_applied(call, bit, true)?;
+        let mut next = self.extend_until_applied(call, bit, /* use_revisions */ true)?;
         if next.is_empty() && is_write {
-            next = self.extend_until_applied(call, bit, false)?;
+            next = self.extend_until_applied(call, bit, /* use_revisions */ false)?;
         }
 
         let open = if is_write { &mut self.writes } else { &mut self.reads };
@@ -213,9 +217,10 @@ impl<V: Clone + Ord> Search<'_, V> {
         remaining
     }
 
-    /// Returns all configurations that follow from the current ones by applying open operations
-    /// until `call` has taken effect. The call's `bit` is cleared in the results. Revision bounds
-    /// only restrict the order of writes if `use_revisions` is set.
+    /// Returns all configurations (possible states of the search) that follow from the current ones
+    /// by applying unfinished operations until the one with index `call` has taken effect. Its
+    /// `bit` in the mask of applied operations is cleared in the results. Bounds on Raft log
+    /// indexes restrict the order of writes only if `use_revisions` is set.
     ///
     /// Fails if there are too many configurations.
     fn extend_until_applied(
@@ -262,8 +267,10 @@ impl<V: Clone + Ord> Search<'_, V> {
         self.unknown_writes.iter().copied().filter(|(_, call)| is_needed(*call)).collect()
     }
 
-    /// Returns the mask `applied` plus all open reads that saw `value` and whose revisions allow
-    /// them now. Repeats until nothing changes, because applying one read may unblock another.
+    /// Applies every unfinished read that saw `value` and whose bounds on the Raft log index allow
+    /// it now. `applied` is the bit mask of the operations that have taken effect, and the extended
+    /// mask is returned. Repeats until nothing changes, because applying one read may unblock
+    /// another.
     fn apply_matching_reads(&self, mut applied: u128, value: &V) -> u128 {
         loop {
             let before = applied;
@@ -289,9 +296,10 @@ impl<V: Clone + Ord> Search<'_, V> {
         }
     }
 
-    /// Pushes onto `stack` each configuration that results from applying one more open write to the
-    /// mask `applied`. A write of unknown outcome (from `needed_writes`) is only applied if that
-    /// lets a read take effect.
+    /// Pushes onto `stack` each search state that results from applying one more unfinished write.
+    /// `applied` is the bit mask of the operations that have already taken effect. A write of
+    /// unknown outcome (from `needed_writes`) is applied only if that lets a read take effect. If
+    /// `use_revisions` is set, orders that contradict the known Raft log indexes are skipped.
     fn push_successors(
         &self,
         applied: u128,
@@ -312,9 +320,10 @@ impl<V: Clone + Ord> Search<'_, V> {
         }
     }
 
-    /// Returns whether the revisions allow `call` to take effect next. They do not if a pending
-    /// operation must come first, because its upper bound is at or below the lower bound of `call`.
-    /// Two reads of the same revision may come in either order.
+    /// Returns whether the bounds on Raft log indexes allow the operation with index `call` to take
+    /// effect next. They do not if another operation that has yet to take effect must come first,
+    /// because its upper bound (in `bounds`) is at or below the lower bound of `call`. Two reads at
+    /// the same log index may come in either order.
     fn may_apply_next(&self, bounds: PendingBounds, call: usize) -> bool {
         let floor = self.calls[call].revision_floor;
         match self.calls[call].action {
@@ -340,8 +349,8 @@ impl<V: Clone + Ord> Search<'_, V> {
     }
 }
 
-/// The lowest upper bound on the revision among the pending writes, and among the pending reads. An
-/// operation is pending if it is open and has not taken effect.
+/// The lowest upper bound on the Raft log index among the pending writes, and among the pending
+/// reads. An operation is pending if it has started but has neither ended nor taken effect.
 #[derive(Clone, Copy)]
 struct PendingBounds {
     write: u64,

@@ -125,8 +125,8 @@ fn a_dependency_cycle_is_found() {
         read(lists(&[("a", &[1]), ("b", &[2])]), 10, 11),
     ];
 
-    let found = anomalies(&history);
-    assert!(found.iter().any(|anomaly| anomaly.starts_with('G')), "{found:?}");
+    let names = anomalies(&history);
+    assert!(names.iter().any(|anomaly| anomaly.starts_with('G')), "{names:?}");
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn an_append_that_is_lost_on_one_master_or_everywhere_is_found() {
     ]);
     let lost: Vec<Violation> = list_violations(&history)
         .into_iter()
-        .filter(|found| matches!(found, Violation::Lost { .. }))
+        .filter(|violation| matches!(violation, Violation::Lost { .. }))
         .collect();
     assert!(
         matches!(lost.as_slice(), [Violation::Lost { at, .. }] if at.contains("m2")),
@@ -160,7 +160,9 @@ fn a_refused_append_that_is_visible_is_found() {
     let mut history = history.to_vec();
     history.push(final_read("m1", lists(&[("a", &[1, 2])])));
     assert!(
-        list_violations(&history).iter().any(|found| matches!(found, Violation::RefusedRan { .. }))
+        list_violations(&history)
+            .iter()
+            .any(|violation| matches!(violation, Violation::RefusedRan { .. }))
     );
 }
 
@@ -219,6 +221,7 @@ fn random_history(rng: &mut ChaCha8Rng) -> Vec<Operation> {
         let element = number as u64 + 1;
         let ended = ended as i64;
         if is_append {
+            // Append the element to list a, to list b, or atomically to both.
             let target_lists: &[&str] =
                 [&["a"][..], &["b"], &["a", "b"]].choose(rng).copied().unwrap_or(&["a"]);
             for list in target_lists {
@@ -267,10 +270,10 @@ fn reference_verdict(history: &[Operation]) -> bool {
         } else if let Op::ReadLists { lists, .. } = op {
             ListOp::Read(lists.clone())
         } else {
-            panic!("{op:?} is not made here")
+            panic!("the generator does not produce {op:?}")
         };
         endpoints.push((operation.begun_ns, false, number, action.clone()));
-        endpoints.push((operation.ended().expect("heard of"), true, number, action));
+        endpoints.push((operation.ended().expect("every operation ends"), true, number, action));
     }
 
     endpoints.sort_by_key(|(at, is_end, ..)| (*at, *is_end));
@@ -300,6 +303,6 @@ fn the_list_checker_agrees_with_an_exhaustive_search() {
 
     assert!(
         impossible > HISTORIES / 4,
-        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+        "only {impossible} of {HISTORIES} histories were not linearizable"
     );
 }

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that every read of the mine returned a value that is neither too old nor from the future,
 /// and that all masters hold the same values at the end.
+///
+/// The workload sends a rising counter for each minion, so a higher value is newer. A missing value
+/// counts as 0.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let sends = sends_of(history);
 
@@ -45,8 +48,9 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
     check_revisions(history, violations);
 }
 
-/// Checks that no read shows a smaller value than another read did at the same or an earlier
-/// revision. Each revision has exactly one state.
+/// Checks that no read of the mine shows a smaller value than another read did at the same or an
+/// earlier Raft log index. Values only increase, and all masters hold the same data at the same
+/// index.
 fn check_revisions(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let mut reads = Vec::new();
     for operation in
@@ -103,7 +107,8 @@ fn bounds(sends: Option<&Sends<'_>>, read: &Operation) -> (u64, u64) {
     (min.unwrap_or_default(), max.unwrap_or_default())
 }
 
-/// Adds a violation unless `value`, which was read at `at`, lies between `min` and `max`.
+/// Adds a violation unless the mine `value` of `minion` lies between `min` and `max`. `at`
+/// describes the read that returned it.
 fn check_value(
     minion: &str,
     at: &str,

@@ -12,6 +12,8 @@ const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 /// freshness limit.
 const SECOND: u64 = 1_000_000_000;
 
+/// Returns a successful operation of `process` whose response reports the Raft log index
+/// `revision`. Times are in seconds.
 fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -> Operation {
     let begun_ns = begun_s * SECOND;
     let ended_ns = (ended_s * SECOND) as i64;
@@ -49,6 +51,8 @@ fn decide(minion: &str, decision: &str, revision: u64, begun_s: u64) -> Operatio
     operation("keys", op, revision, begun_s, begun_s + 1)
 }
 
+/// Returns an authentication of `minion` at `master` that takes one second. `apart` is whether the
+/// master was cut off from the majority, and `accepted` is whether it admitted the minion.
 fn authenticate(
     minion: &str,
     master: &str,
@@ -82,13 +86,17 @@ fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
 
 /// Returns a history without violations. The tests tamper with it or add to it.
 fn good_history() -> Vec<Operation> {
+    // `operation` takes the process, the operation, its revision (Raft log index), and its start
+    // and end in seconds. A strike is an injected fault.
     let victims = BTreeSet::from(["m3".to_owned()]);
     let strike = Op::Strike { strike: "isolate m3".into(), victims };
     let mut history = vec![
         // Master m3 is isolated from second 8 to second 40.
         operation("nemesis", Op::Phase { phase: "faults".into() }, 0, 0, 0),
         operation("nemesis", strike, 0, 8, 40),
-        // A register is written twice and read at every consistency level.
+        // The arguments of `set` are (value, revision, start second). Those of `read` end with
+        // (requested revision, value, revision, start second). A register is written twice and read
+        // at every consistency level.
         set(1, 10, 2),
         read("checked", ReadMode::Consistent, 0, 1, 11, 4),
         set(2, 20, 6),
@@ -96,7 +104,8 @@ fn good_history() -> Vec<Operation> {
         read("local", ReadMode::Local, 0, 1, 15, 8),
         read("checked", ReadMode::Consistent, 0, 2, 22, 10),
         read("session", ReadMode::Session, 20, 2, 21, 12),
-        // The key of x is accepted and then rejected. Only the isolated m3 still admits x.
+        // The key of x is accepted and then rejected. Only the isolated m3 still admits x. The two
+        // flags say whether the master is cut off, and whether it admits the minion.
         decide("x", "accept", 30, 20),
         authenticate("x", "m1", false, true, 22),
         decide("x", "reject", 40, 24),
@@ -154,7 +163,7 @@ fn check_with_added(more: impl IntoIterator<Item = Operation>) -> Vec<Violation>
 fn check_tampered(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
     let mut history = good_history();
     history.iter_mut().for_each(tamper);
-    assert_ne!(history, good_history(), "the doctor did something");
+    assert_ne!(history, good_history(), "the tampering changed nothing");
     check(&history)
 }
 
@@ -174,8 +183,8 @@ fn a_good_history_passes() {
 
 #[test]
 fn a_consistent_read_of_an_old_value_is_found() {
-    let found = check_with_added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
-    assert_found(&found, register_violation_with("may be {2} only"));
+    let violations = check_with_added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
+    assert_found(&violations, register_violation_with("may be {2} only"));
 
     let mut marked_stale = read("checked", ReadMode::Consistent, 0, 2, 23, 14);
     if let Op::ReadRegisters { stale, .. } = &mut marked_stale.op {
@@ -212,9 +221,16 @@ fn a_write_with_an_unknown_outcome_may_take_effect_but_not_be_undone() {
     assert_found(&check(&reverted), register_violation_with("may be {3} only"));
 }
 
+/// Checks that the two relaxed kinds of read are reported when they are too old. A session read
+/// names the lowest revision (Raft log index) that it accepts. A local read takes whatever one
+/// master has.
+///
+/// `check_with_added` checks a good history with the given operations added.
 #[test]
 fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
-    // A session read must respect the requested revision and the session's earlier reads.
+    // A session read must respect the requested revision and the session's earlier reads. The
+    // numbers of each `read` are the requested revision, the value, the reported revision and the
+    // start second. The good history writes 1 at revision 10, and 2 at revision 20.
     let session = check_with_added([read("session", ReadMode::Session, 21, 1, 22, 14)]);
     assert_found(&session, register_violation_with("which it handed in, has 2"));
     assert_found(&session, register_violation_with("its session had read 2"));
@@ -232,7 +248,7 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
     assert_eq!(
         check_with_added([read("local", ReadMode::Local, 0, 1, 15, late - 2)]),
         [],
-        "it is not that old"
+        "a lag within the freshness limit is allowed"
     );
 
     // It may lag further if the master marks it as stale.
@@ -241,7 +257,7 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         *stale = true;
     }
 
-    assert_eq!(check_with_added([marked_stale]), [], "it says itself that it is old");
+    assert_eq!(check_with_added([marked_stale]), [], "a read marked as stale may lag");
 }
 
 #[test]
@@ -280,16 +296,16 @@ fn a_read_of_the_mine_must_match_the_state_at_its_revision() {
         check_with_added([send.clone(), read("one", Some(1), 70), read("other", None, 69)]),
         []
     );
-    let found = check_with_added([send, read("one", Some(1), 70), read("other", None, 70)]);
-    assert_found(&found, |found| matches!(found, Violation::Mine { .. }));
+    let violations = check_with_added([send, read("one", Some(1), 70), read("other", None, 70)]);
+    assert_found(&violations, |violation| matches!(violation, Violation::Mine { .. }));
 }
 
 #[test]
 fn a_list_read_must_match_the_state_at_its_revision() {
     let op = Op::ReadLists { round: 9, lists: BTreeMap::from([("a".to_owned(), vec![60])]) };
     assert_eq!(check_with_added([operation("reads", op.clone(), 61, 52, 53)]), []);
-    assert_found(&check_with_added([operation("reads", op, 62, 52, 53)]), |found| {
-        matches!(found, Violation::Lost { .. })
+    assert_found(&check_with_added([operation("reads", op, 62, 52, 53)]), |violation| {
+        matches!(violation, Violation::Lost { .. })
     });
 }
 
@@ -307,7 +323,7 @@ fn a_value_from_the_future_is_found() {
 
 #[test]
 fn admission_after_a_reject_and_refusal_after_an_accept_are_found() {
-    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Authenticated { cause, .. } if cause.contains(text));
+    let mentions = |text: &'static str| move |violation: &Violation| matches!(violation, Violation::Authenticated { cause, .. } if cause.contains(text));
     assert_found(
         &check_with_added([authenticate("x", "m1", false, true, 28)]),
         mentions("was let in"),
@@ -323,7 +339,7 @@ fn admission_after_a_reject_and_refusal_after_an_accept_are_found() {
     assert_eq!(
         check_with_added([authenticate("x", "m1", false, true, 24)]),
         [],
-        "beside the decision it may be either"
+        "an authentication concurrent with the decision may have either result"
     );
 }
 
@@ -339,7 +355,7 @@ fn a_lost_enrolment_is_found_and_its_pattern_is_named() {
         })
     };
 
-    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Lost { what, .. } if what.contains(text));
+    let mentions = |text: &'static str| move |violation: &Violation| matches!(violation, Violation::Lost { what, .. } if what.contains(text));
     assert_found(&check_without("e1", "all"), mentions("a lost prefix, on 3 of 3"));
     assert_found(&check_without("e2", "m2"), mentions("a lost middle, on 1 of 3"));
     assert_found(&check_without("e3", "m2"), mentions("a lost end, on 1 of 3"));
@@ -352,11 +368,15 @@ fn a_lost_enrolment_is_found_and_its_pattern_is_named() {
     );
 }
 
+/// Checks that an event stream must deliver each job once, in order and without gaps.
+///
+/// Each pair is (Raft log index, jid). The good history, to which `check_with_added` adds the
+/// stream, has j1 at 60, j2 at 62 and j3 at 64.
 #[test]
 fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
     let check_with_stream =
         |jobs: &'static [(u64, &'static str)]| check_with_added([stream("m3", jobs)]);
-    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Event { cause, .. } if cause.contains(text));
+    let mentions = |text: &'static str| move |violation: &Violation| matches!(violation, Violation::Event { cause, .. } if cause.contains(text));
     assert_found(
         &check_with_stream(&[(60, "j1"), (64, "j3")]),
         mentions("it is missing between 60 and 64"),
@@ -376,7 +396,7 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
         *lagged = true;
     }
 
-    assert_eq!(check_with_added([lagging]), [], "it says itself that it left some out");
+    assert_eq!(check_with_added([lagging]), [], "a stream that reports its lag may have gaps");
 
     // A gap is also found if no other stream delivered the job, because a client got its
     // acknowledgement.
@@ -391,7 +411,7 @@ fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
 
 #[test]
 fn masters_that_end_with_different_registers_or_lists_are_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if operation.process != "m3" {
             return;
         }
@@ -403,15 +423,15 @@ fn masters_that_end_with_different_registers_or_lists_are_found() {
     });
 
     assert_found(
-        &found,
-        |found| matches!(found, Violation::Differs { what, .. } if what == "the registers"),
+        &violations,
+        |violation| matches!(violation, Violation::Differs { what, .. } if what == "the registers"),
     );
     assert_found(
-        &found,
-        |found| matches!(found, Violation::Differs { what, .. } if what.contains("round 9")),
+        &violations,
+        |violation| matches!(violation, Violation::Differs { what, .. } if what.contains("round 9")),
     );
     assert_found(
-        &found,
-        |found| matches!(found, Violation::Lost { what, .. } if what.contains("element 60")),
+        &violations,
+        |violation| matches!(violation, Violation::Lost { what, .. } if what.contains("element 60")),
     );
 }

@@ -127,7 +127,8 @@ pub enum Violation {
         /// A description of what is wrong with the return or status.
         cause: String,
     },
-    /// A read showed a key state that the decisions on that key do not allow.
+    /// A read showed a state of a minion's key that the operators' decisions on that key (accept,
+    /// reject, delete) do not allow.
     Key {
         /// The id of the minion that owns the key.
         minion: String,
@@ -171,7 +172,8 @@ pub enum Violation {
         /// A description of the wrong admission or refusal.
         cause: String,
     },
-    /// The appends to the lists of one round and the reads of them are not strictly serializable.
+    /// In one round of the list-append test, the appends and the reads are not strictly
+    /// serializable.
     Lists {
         /// The number of the round.
         round: u64,
@@ -181,8 +183,8 @@ pub enum Violation {
         /// A description of the operations that show the anomaly.
         cause: String,
     },
-    /// An event stream delivered a job twice, out of order or at a wrong revision, or silently
-    /// omitted it.
+    /// An event stream delivered a job twice, out of order or with a wrong Raft log index, or
+    /// silently omitted it.
     Event {
         /// The id of the job.
         jid: String,
@@ -226,6 +228,8 @@ pub enum Violation {
 }
 
 impl fmt::Display for Violation {
+    /// Describes the violation in one line. `at` names the master or read that showed it, and
+    /// `token` is the unique label of a job submission.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lost { what, at } => write!(f, "{what} was acknowledged and is missing at {at}"),
@@ -250,6 +254,8 @@ impl fmt::Display for Violation {
             Self::Register { register, at, cause } => {
                 write!(f, "the register {register} at {at}: {cause}")
             }
+
+            // The minion is not attached to any master, although all faults are over.
             Self::Disconnected { minion, since_ms } => {
                 write!(
                     f,
@@ -353,18 +359,18 @@ struct IndexedHistory<'a> {
     masters: BTreeSet<&'a str>,
     /// The end times (in nanoseconds) of the faults that hit each minion or its jobs, by minion id.
     fault_ends: BTreeMap<&'a str, Vec<u64>>,
-    /// The newest revision that any client had seen at each point in time.
+    /// The highest Raft log index that any client had seen at each point in time.
     known_revisions: KnownRevisions,
 }
 
 impl<'a> IndexedHistory<'a> {
     fn of(operations: &'a [Operation]) -> Self {
-        let known = KnownRevisions::of(operations);
+        let known_revisions = KnownRevisions::of(operations);
         let mut history = Self {
             operations,
             masters: BTreeSet::new(),
             fault_ends: BTreeMap::new(),
-            known_revisions: known,
+            known_revisions,
         };
         for operation in operations {
             if let Op::FinalKeys { .. } = &operation.op {
@@ -390,9 +396,10 @@ impl<'a> IndexedHistory<'a> {
     }
 
     /// Converts `operation` into a call for the linearizability checker, with its time span and the
-    /// bounds on its revision.
+    /// bounds on the Raft log index at which it took effect. `action` is the read or write that it
+    /// stands for.
     fn to_call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
-        let upto =
+        let revision_max =
             if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
         let begun_ns = operation.begun_ns;
         let ended_ns = operation.ended();
@@ -401,7 +408,7 @@ impl<'a> IndexedHistory<'a> {
             begun_ns,
             ended_ns,
             revision_floor: self.known_revisions.before(begun_ns),
-            revision_max: upto,
+            revision_max,
         }
     }
 }

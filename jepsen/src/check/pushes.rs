@@ -57,9 +57,9 @@ mod tests {
                 ended_ns: 2,
             });
 
-            let mut found = BTreeSet::new();
-            check(&IndexedHistory::of(&history), &mut found);
-            found.iter().map(ToString::to_string).collect::<String>()
+            let mut violations = BTreeSet::new();
+            check(&IndexedHistory::of(&history), &mut violations);
+            violations.iter().map(ToString::to_string).collect::<String>()
         };
 
         assert_eq!(judge("m1", ["7", "7"]), "");

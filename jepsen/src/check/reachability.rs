@@ -43,6 +43,8 @@ pub(super) fn check(reachability: &Reachability<'_>, violations: &mut BTreeSet<V
 }
 
 impl<'a> Reachability<'a> {
+    /// Collects from `history` what decides whether a minion could be reached: the time span of
+    /// each fault (`Strike`), and each change of the master that a minion is attached to (`Works`).
     pub(super) fn of(history: &IndexedHistory<'a>) -> Self {
         let mut reach = Self { faults: Vec::new(), attachments: BTreeMap::new() };
         for operation in history.operations {
@@ -55,6 +57,9 @@ impl<'a> Reachability<'a> {
             } else if let Op::Strike { victims, .. } = &operation.op {
                 let masters_hit =
                     history.masters.iter().filter(|master| victims.contains(**master)).count();
+
+                // A fault affects every minion if it names no victims, or if it hits at least half
+                // of the masters and so breaks the quorum.
                 let hits_all = victims.is_empty() || 2 * masters_hit >= history.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
                 reach.faults.push(FaultSpan {
@@ -120,6 +125,7 @@ mod tests {
         Operation { process: process.into(), op, ok: true, revision: begun_s, begun_ns, ended_ns }
     }
 
+    /// Returns a fault that hits `victims` from second `begun_s` to second `ended_s`.
     fn strike(victims: &[&str], begun_s: u64, ended_s: u64) -> Operation {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
         operation("nemesis", Op::Strike { strike: "kill a host".into(), victims }, begun_s, ended_s)
@@ -183,20 +189,25 @@ mod tests {
 
     /// Returns whether the run failed because a job expired although no fault kept its minion from
     /// it.
-    fn has_unexcused_expiry(found: &[Violation]) -> bool {
-        let expiry = |found: &Violation| matches!(found, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
-        found.iter().any(expiry) && Verdict::of(found) == Verdict::Fail
+    fn has_unexcused_expiry(violations: &[Violation]) -> bool {
+        let is_expiry = |violation: &Violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
+        violations.iter().any(is_expiry) && Verdict::of(violations) == Verdict::Fail
     }
 
+    /// Checks that a job's expiry is excused only if faults kept its minion `a`, which is attached
+    /// to master m1, unreachable for most of the job's life. A fault without victims affects
+    /// all minions.
     #[test]
     fn a_job_may_expire_only_where_faults_kept_its_minion_away() {
+        // The flag is whether the job expired. It is submitted at 10 s and lives for a minute. The
+        // numbers of each fault are its start and end in seconds.
         assert_eq!(check(&history(false, [strike(&["m2"], 12, 14)])), []);
 
         // A short fault does not excuse an expiry, whatever it hit, because it ended long before
         // the job's deadline.
         for victims in [&["m1"] as &[&str], &["m2"], &["a"], &MASTERS, &[]] {
-            let found = check(&history(true, [strike(victims, 12, 14)]));
-            assert!(has_unexcused_expiry(&found), "{victims:?}: {found:?}");
+            let violations = check(&history(true, [strike(victims, 12, 14)]));
+            assert!(has_unexcused_expiry(&violations), "{victims:?}: {violations:?}");
         }
 
         // A long fault or a series of faults is an excuse, if it affects the minion.
@@ -204,34 +215,34 @@ mod tests {
             assert_eq!(
                 check(&history(true, [strike(victims, 12, 65)])),
                 [],
-                "{victims:?} was away all the time"
+                "a long fault on {victims:?} excuses the expiry"
             );
 
             let in_a_row = (0..3).map(|number| strike(victims, 12 + 20 * number, 20 + 20 * number));
             assert_eq!(
                 check(&history(true, in_a_row)),
                 [],
-                "{victims:?} was struck again and again"
+                "repeated faults on {victims:?} excuse the expiry"
             );
         }
 
         // A long fault on an unrelated master is no excuse.
-        let found = check(&history(true, [strike(&["m2"], 12, 65)]));
+        let violations = check(&history(true, [strike(&["m2"], 12, 65)]));
         assert!(
-            has_unexcused_expiry(&found),
-            "it worked through another master all the time: {found:?}"
+            has_unexcused_expiry(&violations),
+            "the minion's own master had no fault: {violations:?}"
         );
     }
 
     #[test]
     fn a_minion_without_a_master_at_the_end_is_found() {
-        let struck = || strike(&["m1"], 12, 14);
+        let fault = || strike(&["m1"], 12, 14);
         assert_eq!(
-            check(&history(false, [struck(), attachment(None, 12), attachment(Some("m2"), 13)])),
+            check(&history(false, [fault(), attachment(None, 12), attachment(Some("m2"), 13)])),
             []
         );
-        let found = check(&history(false, [struck(), attachment(None, 12)]));
-        assert_eq!(found, [Violation::Disconnected { minion: "a".into(), since_ms: 12_000 }]);
-        assert_eq!(Verdict::of(&found), Verdict::Fail);
+        let violations = check(&history(false, [fault(), attachment(None, 12)]));
+        assert_eq!(violations, [Violation::Disconnected { minion: "a".into(), since_ms: 12_000 }]);
+        assert_eq!(Verdict::of(&violations), Verdict::Fail);
     }
 }

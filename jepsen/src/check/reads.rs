@@ -19,8 +19,8 @@ use std::time::Duration;
 /// The maximum lag of a read that the master does not mark as stale. Such a read must include every
 /// write that was acknowledged this long before it began.
 ///
-/// The value is the lease of the slowest timing profile (two elections of 2.5 s), plus one second
-/// that a busy machine may need between reading the state and checking the lease.
+/// The value is the leader's lease with the slowest Raft timeouts (two election timeouts of 2.5 s),
+/// plus one second that a busy machine may need between reading the data and checking the lease.
 pub const FRESH_WITHIN: Duration = Duration::from_secs(6);
 
 /// A successful read of all registers, with the fields of its `Op::ReadRegisters`.
@@ -34,6 +34,9 @@ struct RegisterRead<'a> {
 
 /// Checks that no read of a register is older than its consistency level allows, or newer than is
 /// possible.
+///
+/// The values written to a register rise, so a lower value is an older one, and 0 means unwritten.
+/// A revision is a Raft log index.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let writes = writes_of(history);
     let reads = reads_of(history);
@@ -134,9 +137,9 @@ fn max_in_range(pairs: &[(u64, u64)], is_in_range: impl Fn(u64) -> bool) -> Opti
     count.checked_sub(1).map(|last| pairs[last].1)
 }
 
-/// The newest value that a register is known to have had at each revision, as sorted
-/// `(revision, value)` pairs. A response proves that its value was written at or before its
-/// revision.
+/// The newest value that a register is known to have had at each revision (Raft log index), as
+/// sorted `(revision, value)` pairs. A response proves that its value was written at or before the
+/// revision that it reports.
 struct ValuesByRevision(Vec<(u64, u64)>);
 
 impl ValuesByRevision {
@@ -203,8 +206,9 @@ fn why_too_new(
     })
 }
 
-/// Checks that session reads respect the requested revision, and that a client's session never sees
-/// a register go back, whichever masters it reads from.
+/// Checks that session reads respect the lowest revision (Raft log index) that the client
+/// requested, and that a client's session never sees a register go back, whichever masters it reads
+/// from. The values written to a register rise.
 fn check_sessions(reads: &[RegisterRead<'_>], violations: &mut BTreeSet<Violation>) {
     // Group the values that were read by client and register.
     let mut sessions: BTreeMap<(&str, &str), Vec<(&Operation, u64)>> = BTreeMap::new();

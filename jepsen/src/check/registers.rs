@@ -29,6 +29,8 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
     for operation in history.operations.iter().filter(|operation| operation.ok) {
         if let Op::ReadRegisters { mode: ReadMode::Consistent, stale, values, .. } = &operation.op {
             reads.push((operation, values));
+
+            // A master must never mark a consistent read as stale.
             if *stale {
                 let cause = "a consistent read was called old".to_owned();
                 violations.insert(Violation::Register {
@@ -78,6 +80,7 @@ fn check_register(
         calls.push(history.to_call(operation, Action::Read(vec![value])));
     }
 
+    // Search for a valid order of the calls. The result is unknown if the search gave up.
     let result = judge(&calls, first_value);
     if let Some(cause) = result.unknown {
         violations
@@ -85,15 +88,15 @@ fn check_register(
     }
 
     // The reads follow the writes in `calls`. Map each bad call back to its read.
-    for misfit in result.bad_reads {
+    for bad_read in result.bad_reads {
         let Some((operation, values)) =
-            misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
+            bad_read.call.checked_sub(write_count).and_then(|read| reads.get(read))
         else {
             continue;
         };
 
         let cause =
-            format!("{:?}, which may be {:?} only", values.get(register), misfit.possible_values);
+            format!("{:?}, which may be {:?} only", values.get(register), bad_read.possible_values);
         violations.insert(Violation::Register {
             register: register.to_owned(),
             at: super::describe_read(operation),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum time until a minion that no fault affects is offered a job. A minion needs at most
-/// 20 s to leave a frozen master, and half as much again is margin for a busy machine.
+/// 20 s to leave a frozen master, and the other 10 s are a margin for a busy machine.
 const OFFERED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Checks the returns and statuses of all jobs, both in the masters' final data and in the reads
@@ -37,6 +37,8 @@ impl JobIndex<'_> {
         job: &ObservedJob,
         violations: &mut BTreeSet<Violation>,
     ) {
+        // The token is the unique label that a client gave its submission. A job without a
+        // submission is one that no client asked for.
         let Some(submission) = self.submissions.get(job.token.as_str()) else {
             violations.insert(Violation::StartedUnasked {
                 token: job.token.clone(),
@@ -152,9 +154,12 @@ impl JobIndex<'_> {
         }
     }
 
-    /// Checks one minion's return, given as its status and the digest of its value. A normal return
-    /// must have the expected value and, unless the job is pure, a start record on the minion's
-    /// disk. Only a fault on the minion excuses an interrupted or failed job.
+    /// Checks one minion's return, given as its status and the digest of its value. `at` describes
+    /// the read that showed it.
+    ///
+    /// A normal return must have the expected value. It also needs a start record on the minion's
+    /// disk, unless the job is pure (safe to run twice). Only a fault on the minion excuses an
+    /// interrupted or failed job.
     #[expect(clippy::too_many_arguments, reason = "one return is named by all of them")]
     fn check_return(
         &self,
@@ -183,6 +188,8 @@ impl JobIndex<'_> {
                 );
             }
             "returned" => {}
+
+            // A fault on the minion excuses these statuses. Any other case is a violation.
             "interrupted" | "failed" if had_fault => {}
             other => add_outcome_violation(
                 violations,
@@ -219,7 +226,8 @@ impl JobIndex<'_> {
     }
 }
 
-/// Adds a violation about the outcome of the job `jid` on `minion`.
+/// Adds a violation about the outcome of the job `jid` on `minion`. `at` describes the read that
+/// showed it, and `cause` what is wrong.
 fn add_outcome_violation(
     violations: &mut BTreeSet<Violation>,
     jid: &str,

@@ -5,8 +5,8 @@ use super::{IndexedHistory, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
-/// The newest revision that any client had seen, at each point in time. The revision in a response
-/// is always committed, so the log entry of any later write must be newer.
+/// The newest revision (Raft log index) that any client had seen, at each point in time. The
+/// revision in a response is always committed, so the log entry of any later write must be newer.
 #[derive(Debug, Default)]
 pub(super) struct KnownRevisions {
     /// The end times of operations in ascending order, each with the newest revision seen up to
@@ -36,7 +36,7 @@ impl KnownRevisions {
     }
 }
 
-/// Checks that no write or consistent read reports a revision older than that of an operation that
+/// Checks that no write or consistent read reports a lower Raft log index than an operation that
 /// ended before it began.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let describe = |operation: &Operation| {
@@ -73,9 +73,9 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
     }
 }
 
-/// Returns whether `operation` reported a revision that must be up to date. This excludes relaxed
-/// reads, which may show an older state, as well as sends to the mine and operations that are not
-/// client requests.
+/// Returns whether `operation` reported a Raft log index that must be up to date. This excludes
+/// reads that no majority confirmed, which may be stale, as well as sends to the mine and
+/// operations that are not client requests.
 #[expect(clippy::wildcard_enum_match_arm, reason = "`Op` itself classifies all other operations")]
 fn must_be_current(operation: &Operation) -> bool {
     let relaxed = match &operation.op {

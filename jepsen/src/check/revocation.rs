@@ -44,6 +44,7 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
         // Treat each authentication at a master with a quorum as a read of the key's state.
         let with_quorum: Vec<_> = attempts.into_iter().filter(|(_, cut_off, _)| !cut_off).collect();
         for (operation, _, accepted) in &with_quorum {
+            // `Open` is a key that is neither accepted nor rejected.
             let possible_states = if *accepted {
                 vec![KeyValue::Accepted]
             } else {
@@ -58,6 +59,8 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
             });
         }
 
+        // Check that the decisions and these reads are linearizable. The result is unknown if the
+        // search gave up.
         let result = judge(&calls, KeyValue::Open);
         if let Some(cause) = result.unknown {
             violations.insert(Violation::Unresolved(format!(
@@ -66,9 +69,9 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
         }
 
         // The reads follow the writes in `calls`. Map each bad call back to its authentication.
-        for misfit in result.bad_reads {
+        for bad_read in result.bad_reads {
             let Some((operation, _, accepted)) =
-                misfit.call.checked_sub(write_count).and_then(|read| with_quorum.get(read))
+                bad_read.call.checked_sub(write_count).and_then(|read| with_quorum.get(read))
             else {
                 continue;
             };
@@ -77,7 +80,7 @@ pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Viol
             violations.insert(violation(
                 minion,
                 operation,
-                format!("{action_text}, and its key may be {:?} only", misfit.possible_values),
+                format!("{action_text}, and its key may be {:?} only", bad_read.possible_values),
             ));
         }
     }

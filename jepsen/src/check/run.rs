@@ -167,11 +167,11 @@ mod tests {
     #[test]
     fn a_run_does_not_pass_if_one_kind_of_operation_rarely_succeeded() {
         assert_eq!(check(&history(20)), []);
-        let found = check(&history(3));
+        let violations = check(&history(3));
         assert_eq!(
-            found,
+            violations,
             [Violation::Empty("3 of 30 operations of the kind read_keys were carried out".into())]
         );
-        assert_eq!(Verdict::of(&found), Verdict::Unknown);
+        assert_eq!(Verdict::of(&violations), Verdict::Unknown);
     }
 }

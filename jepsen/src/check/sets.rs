@@ -93,8 +93,9 @@ pub fn judge(added: &[SetAddition], reads: &[SetRead]) -> BTreeSet<(usize, SetAn
             }
         }
 
-        // Compare the earliest acknowledged element that is missing with the latest begun element
-        // that is present.
+        // If the read has an element, it must have every element that was acknowledged before the
+        // addition of that one began. It is enough to compare the earliest acknowledged element
+        // that is missing with the latest begun element that is present.
         let end = |element: &usize| added[*element].ended_ns.unwrap_or(u64::MAX);
         let missing = (0..added.len()).filter(|element| !has(element)).min_by_key(end);
         let newest = (0..added.len()).filter(has).max_by_key(|element| added[*element].begun_ns);
@@ -151,7 +152,8 @@ fn check_reads_never_shrink(reads: &[SetRead], anomalies: &mut BTreeSet<(usize, 
 }
 
 /// Checks that no enrolled minion is missing from a consistent read of the keys, or from a master
-/// at the end of the run.
+/// at the end of the run. The minion keys are treated as a grow-only set, to which each enrolment
+/// adds one element.
 pub(super) fn check(history: &IndexedHistory<'_>, violations: &mut BTreeSet<Violation>) {
     let members = members_of(history);
     if members.is_empty() {

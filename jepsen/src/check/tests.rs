@@ -57,13 +57,16 @@ fn read_mine(process: &str, consistent: bool, counter: u64, at: u64) -> Operatio
 
 /// Returns a history without violations. The tests tamper with it or add to it.
 fn good_history() -> Vec<Operation> {
+    // A strike is an injected fault. This one aborts master-2 after it has synced its log.
     let strike = Op::Strike {
         strike: "log.sync.after=abort@1 Running".into(),
         victims: BTreeSet::from(["master-2".to_owned()]),
     };
 
-    // Two jobs run around the crash of a master. Then a key is decided and the mine is updated.
+    // The numbers are start and end times. The flag of `read_mine` is whether the read is
+    // consistent, and the value read follows it.
     let mut history = vec![
+        // Two jobs run around the crash of a master. Then a key is decided and the mine is updated.
         operation("nemesis", Op::Phase { phase: "faults".into() }, 1, 1),
         submit("jobs-1-1", "10", 10),
         operation("nemesis", strike, 12, 14),
@@ -111,7 +114,7 @@ fn good_history() -> Vec<Operation> {
 fn check_tampered(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
     let mut history = good_history();
     history.iter_mut().for_each(tamper);
-    assert_ne!(history, good_history(), "the doctor did something");
+    assert_ne!(history, good_history(), "the tampering changed nothing");
     check(&history)
 }
 
@@ -156,27 +159,27 @@ fn a_good_history_passes_and_survives_serialization() {
 
 #[test]
 fn a_job_lost_on_one_master_is_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Some(view) = final_job_on_master_3(operation, "20") {
             *view = None;
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::Lost { at, .. } if at == "master-3"),
     );
-    assert_found(&found, |violation| matches!(violation, Violation::Differs { .. }));
+    assert_found(&violations, |violation| matches!(violation, Violation::Differs { .. }));
 }
 
 #[test]
 fn a_job_missing_at_a_consistent_read_is_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::ReadJob { job, .. } = &mut operation.op {
             *job = None;
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::Lost { what, .. } if what.contains("10")),
     );
 }
@@ -197,7 +200,7 @@ fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
 
 #[test]
 fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Started { token, minion, times } = &mut operation.op
             && (token.as_str(), minion.as_str()) == ("jobs-1-2", "minion-1")
         {
@@ -205,14 +208,16 @@ fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
         }
     });
 
-    assert_found(&found, |violation| matches!(violation, Violation::StartedTwice { times: 2, .. }));
+    assert_found(&violations, |violation| {
+        matches!(violation, Violation::StartedTwice { times: 2, .. })
+    });
 
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Started { token, .. } = &mut operation.op {
             *token = "jobs-9-9".into();
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::StartedUnasked { .. }));
+    assert_found(&violations, |violation| matches!(violation, Violation::StartedUnasked { .. }));
 }
 
 #[test]
@@ -231,7 +236,7 @@ fn one_submission_with_two_jobs_is_found() {
 
 #[test]
 fn a_refused_submission_that_ran_is_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
@@ -241,18 +246,18 @@ fn a_refused_submission_that_ran_is_found() {
     });
 
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::RefusedRan { at, .. } if at == "minion-1"),
     );
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::RefusedRan { at, .. } if at.contains("20")),
     );
 }
 
 #[test]
 fn a_run_with_an_unknown_outcome_does_not_pass() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Submit { token, jid, .. } = &mut operation.op
             && token == "jobs-1-2"
         {
@@ -262,29 +267,29 @@ fn a_run_with_an_unknown_outcome_does_not_pass() {
         }
     });
 
-    assert!(matches!(found.as_slice(), [Violation::Unresolved(_)]), "{found:?}");
-    assert_eq!(Verdict::of(&found), Verdict::Unknown);
+    assert!(matches!(violations.as_slice(), [Violation::Unresolved(_)]), "{violations:?}");
+    assert_eq!(Verdict::of(&violations), Verdict::Unknown);
 }
 
 #[test]
 fn a_flipped_key_is_found_at_a_read_and_at_the_end() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::ReadKeys { keys: read } = &mut operation.op {
             *read = keys("pending");
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::Key { at, .. } if at.contains("reads")),
     );
 
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::FinalKeys { keys: read } = &mut operation.op {
             *read = keys("accepted");
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::Key { at, .. } if at.contains("master-2")),
     );
 }
@@ -305,45 +310,45 @@ fn a_read_concurrent_with_a_decision_may_show_either_state() {
 #[test]
 fn a_lost_a_changed_and_a_wrong_return_are_found() {
     // A read showed the return, but at the end the job has expired for that minion.
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Some(view) = final_job(operation, "10") {
             view.returns.remove("minion-2");
             view.missing.push(("minion-2".into(), "expired".into()));
         }
     });
 
-    assert_found(&found, outcome_mentions("at the end"));
-    assert_found(&found, outcome_mentions("expired"));
+    assert_found(&violations, outcome_mentions("at the end"));
+    assert_found(&violations, outcome_mentions("expired"));
 
     // A return has a different value than the job prints.
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Some(view) = final_job(operation, "20") {
             view.returns.insert("minion-1".into(), ("returned".into(), "something else".into()));
         }
     });
-    assert_found(&found, outcome_mentions("something else"));
+    assert_found(&violations, outcome_mentions("something else"));
 }
 
 #[test]
 fn two_states_at_once_no_state_and_an_open_job_are_found() {
     // A minion has both returned and not returned.
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Some(view) = final_job(operation, "20") {
             view.missing.push(("minion-1".into(), "accepted".into()));
         }
     });
-    assert_found(&found, outcome_is("it is in 2 states"));
+    assert_found(&violations, outcome_is("it is in 2 states"));
 
     // A minion has no status at all, and the job is still open.
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Some(view) = final_job(operation, "20") {
             view.returns.remove("minion-1");
             view.done = false;
         }
     });
 
-    assert_found(&found, outcome_is("it is in 0 states"));
-    assert_found(&found, outcome_mentions("open"));
+    assert_found(&violations, outcome_is("it is in 0 states"));
+    assert_found(&violations, outcome_mentions("open"));
 }
 
 #[test]
@@ -375,38 +380,38 @@ fn a_mine_that_goes_back_is_found() {
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
     }
 
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::FinalMine { counters } = &mut operation.op {
             counters.clear();
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::Mine { at, .. } if at.contains("at the end")),
     );
 }
 
 #[test]
 fn a_log_out_of_order_is_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Submit { token, .. } = &operation.op
             && token == "jobs-1-2"
         {
             operation.revision = 5;
         }
     });
-    assert_found(&found, |violation| matches!(violation, Violation::OutOfOrder { .. }));
+    assert_found(&violations, |violation| matches!(violation, Violation::OutOfOrder { .. }));
 }
 
 #[test]
 fn a_process_that_does_not_come_up_is_found() {
-    let found = check_tampered(|operation| {
+    let violations = check_tampered(|operation| {
         if let Op::Restart { cause, .. } = &mut operation.op {
             *cause = Some("exit status: 78: the log is torn".into());
         }
     });
     assert_found(
-        &found,
+        &violations,
         |violation| matches!(violation, Violation::NotUp { member, .. } if member == "master-2"),
     );
 }
@@ -427,6 +432,8 @@ fn a_master_that_runs_on_corrupt_data_is_found() {
     assert_eq!(Verdict::of(&check(&history)), Verdict::Fail);
 }
 
+/// Checks that a history without anomalies still does not pass if it tested too little. The checker
+/// then reports `Violation::Empty`.
 #[test]
 fn a_run_that_exercises_too_little_does_not_pass() {
     for tamper in [
@@ -461,12 +468,12 @@ fn a_run_that_exercises_too_little_does_not_pass() {
             refused
         }));
 
-        let found = check(&history);
+        let violations = check(&history);
         assert!(
-            found.iter().any(|violation| matches!(violation, Violation::Empty(_))),
-            "{found:?}"
+            violations.iter().any(|violation| matches!(violation, Violation::Empty(_))),
+            "{violations:?}"
         );
-        assert_ne!(Verdict::of(&found), Verdict::Pass);
+        assert_ne!(Verdict::of(&violations), Verdict::Pass);
     }
 
     assert_ne!(Verdict::of(&check(&[])), Verdict::Pass, "an empty history shows nothing");

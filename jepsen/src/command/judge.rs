@@ -37,7 +37,11 @@ impl JudgeArgs {
         let operations = self.read()?;
         let violations = check(&operations);
 
+        // The summary of the original run is optional. It adds details such as the seed to the
+        // outputs.
         let run_output = self.run.as_deref().map(read_run_summary).transpose()?.unwrap_or_default();
+
+        // EDN is the history format of Jepsen's own tools.
         if let Some(path) = &self.edn {
             write(path, &edn::write(&operations)?)?;
         }
@@ -133,14 +137,17 @@ mod tests {
     fn run_judge(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
         let path = |name: &str| dir.join(name);
         std::fs::write(path("h.jsonl"), lines)?;
+
+        // Fake the output of a run: free text, then a JSON summary that names the mix (test
+        // scenario).
         std::fs::write(
-            path("said"),
+            path("run.out"),
             "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n",
         )?;
 
         let judge_json = JudgeArgs {
             history: path("h.jsonl"),
-            run: Some(path("said")),
+            run: Some(path("run.out")),
             report: Some(path("h.html")),
             edn: Some(path("h.edn")),
             summary: Some(path("h.json")),
@@ -153,15 +160,15 @@ mod tests {
             JudgeArgs { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
         anyhow::ensure!(
             judge_edn.run()? == code,
-            "the same history in Jepsen's form is judged otherwise"
+            "the EDN export of the history got a different verdict"
         );
         anyhow::ensure!(
             ResultsArgs { dir: dir.into() }.run()? == ExitCode::FAILURE,
-            "one run is no campaign"
+            "`results` must fail, because a single run does not measure all limits"
         );
         anyhow::ensure!(
             std::fs::read_to_string(path("h.html"))?.contains("real: kills"),
-            "the page has its title"
+            "the HTML report lacks its title"
         );
         Ok((std::fs::read_to_string(path("h.json"))?, code == ExitCode::SUCCESS))
     }

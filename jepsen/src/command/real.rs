@@ -62,8 +62,9 @@ pub(super) struct RealArgs {
 }
 
 impl RealArgs {
-    /// Runs the selected mix, writes the requested files, and prints the report. Returns the exit
-    /// code for the verdict, or 69 if this machine cannot run the mix.
+    /// Runs the selected mix (a named combination of workloads and faults), writes the requested
+    /// files, and prints the report. Returns the exit code for the verdict, or 69 if this machine
+    /// cannot run the mix.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         if self.list {
             for mix in mix::all() {
@@ -76,8 +77,9 @@ impl RealArgs {
         let mix = mix::named(name);
         ensure!(self.probe || mix.is_some(), "there is no mix {name:?}: --list shows all of them");
 
-        // Re-execute this program inside its own namespaces. The outer process only passes on the
-        // exit code of the inner one.
+        // Re-execute this program inside its own Linux namespaces. `enter` returns `None` in the
+        // inner process. The outer process only passes on the exit code of the inner one, or 1 if
+        // it has none.
         match namespaces::enter() {
             Ok(None) => {}
             Ok(Some(inner_status)) => {
@@ -144,8 +146,9 @@ impl RealArgs {
     }
 }
 
-/// Tests whether this machine can create the test disks, and returns 0 or 69 as the exit code. The
-/// caller is already inside the namespaces, which proves that hosts can be created.
+/// Tests whether this machine can create the virtual disks on which power loss is simulated.
+/// Returns exit code 0 if it can, and 69 otherwise. The caller is already inside its own Linux
+/// namespaces, which proves that virtual hosts can be created.
 fn probe() -> anyhow::Result<ExitCode> {
     let dir = tempfile::tempdir()?;
     match Disks::create(dir.path(), [Member::Master(0)]) {

@@ -16,8 +16,9 @@ pub(crate) struct ResultsArgs {
 }
 
 impl ResultsArgs {
-    /// Reads all result files of the campaign and prints the tables. Returns a failure code unless
-    /// all runs passed and all limits were met.
+    /// Reads all result files of a test campaign (a series of runs) and prints the tables of
+    /// RESULTS.md. Returns a failure code unless all runs passed and all measured outages are
+    /// within their limits.
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
         let name = || self.dir.display().to_string();
         let mut results = CampaignResults::default();
@@ -37,6 +38,9 @@ impl ResultsArgs {
             let text =
                 std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
             let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+
+            // A JSON file summarizes a run on real processes. The logs come from the simulator, and
+            // from runs with planted bugs, which test the checkers.
             match extension {
                 "json" => results.add_run(&text).with_context(|| path.display().to_string())?,
                 _ if stem.starts_with("sim") => results.add_simulation(&text),

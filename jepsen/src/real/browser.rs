@@ -85,7 +85,8 @@ impl Browser {
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
 
         // Chromium expects the DevTools pipe on descriptors 3 and 4, so a shell moves stdin and
-        // stdout there.
+        // stdout there. The shell then replaces itself with the browser (`$0`), whose own output is
+        // discarded.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
         let mut command = Command::new("sh");
         command.arg("-c").arg(script).arg(program).args([
@@ -112,11 +113,11 @@ impl Browser {
         command.arg(format!("--user-data-dir={}", home.path().display())).env("HOME", home.path());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()?;
-        let commands = child.stdin.take().context("its input")?;
+        let commands = child.stdin.take().context("the browser has no stdin")?;
 
         // Read the NUL-terminated messages on a thread, so that waiting for one can time out.
-        let mut reader = BufReader::new(child.stdout.take().context("its output")?);
-        let (sender, answers) = channel();
+        let mut reader = BufReader::new(child.stdout.take().context("the browser has no stdout")?);
+        let (sender, messages) = channel();
         std::thread::Builder::new().name("browser".into()).spawn(move || {
             loop {
                 let mut line = Vec::new();
@@ -136,15 +137,15 @@ impl Browser {
         // Open a page, attach to it, and enable the events that report errors.
         let clock = SystemClock::new();
         let session = None;
-        let complaints = Vec::new();
+        let page_errors = Vec::new();
         let mut browser = Self {
             child,
             commands,
-            messages: answers,
+            messages,
             clock,
             session,
             last_command_id: 0,
-            page_errors: complaints,
+            page_errors,
             _home: home,
         };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }))?;
@@ -169,6 +170,7 @@ impl Browser {
             command["sessionId"] = json!(session);
         }
 
+        // Messages on the DevTools pipe end with a NUL byte.
         let mut bytes = serde_json::to_vec(&command)?;
         bytes.push(0);
         self.commands

@@ -155,7 +155,8 @@ impl ClientContext {
         self.write_until_known(WriteMethod::Post, rng, path, body).await
     }
 
-    /// PUTs `body` to `path`, with the same retries as [`write`](Self::write).
+    /// PUTs `body` to `path`, and retries under the same request id for up to a minute until the
+    /// outcome is known.
     pub async fn put<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> WriteOutcome<T>
     where
         B: Serialize + Sync,
@@ -242,7 +243,7 @@ impl ClientContext {
 /// The outcome of an operation, as recorded in the history.
 #[derive(Debug, Clone, Copy)]
 pub enum OpOutcome {
-    /// The operation succeeded. The value is the revision in the response.
+    /// The operation succeeded. The value is the Raft log index that the response reported.
     Done(u64),
     /// The operation certainly did not take effect.
     Refused,

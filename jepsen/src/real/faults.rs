@@ -32,7 +32,8 @@ pub fn environment() -> Environment {
     Environment::from([(FAULT_SOCKET.into(), format!("{DIR_PLACEHOLDER}/faults.sock"))])
 }
 
-/// A client for the socket that controls the fault points of one master or minion.
+/// A client for the socket that controls the fault points of one master or minion. A fault point is
+/// a named place in the code where a test can make the process fail.
 #[derive(Debug, Clone)]
 pub struct FaultControl {
     socket: PathBuf,
@@ -66,8 +67,8 @@ impl FaultControl {
         Ok(())
     }
 
-    /// Returns how often the process has passed each fault point since it started, by the point's
-    /// name.
+    /// Returns how often the process has passed each fault point (a named place in the code where a
+    /// test can inject a failure) since it started, by name.
     ///
     /// Fails if the process cannot be reached or its reply is malformed.
     pub fn hits(&self) -> anyhow::Result<BTreeMap<String, u64>> {
@@ -95,10 +96,11 @@ impl FaultControl {
     }
 }
 
-/// Returns how often the fault at the point `name` has fired, according to the process's `log`.
+/// Returns how often an injected fault has fired at the place in the code that is called `name`,
+/// according to the process's `log`.
 pub fn count_fired(log: &str, name: &str) -> usize {
-    let line = format!("fault point {name}: ");
-    log.lines().filter(|found| found.contains(&line)).count()
+    let marker = format!("fault point {name}: ");
+    log.lines().filter(|line| line.contains(&marker)).count()
 }
 
 #[cfg(test)]

@@ -33,8 +33,8 @@ impl RealCluster {
         Ok(value.parse()?)
     }
 
-    /// Waits until the masters together hold standby sessions (a minion's second session) for at
-    /// least `minions` minions.
+    /// Waits until the masters together hold standby sessions for at least `minions` minions. A
+    /// standby session is a minion's spare connection to a second master, for fast failover.
     ///
     /// Fails if any master is not running, or if the sessions do not appear within a minute.
     pub async fn wait_for_standby_sessions(&self, minions: usize) -> anyhow::Result<()> {

@@ -29,9 +29,9 @@ use std::ops::Range;
 /// The default number of log entries between two snapshots. It gives a few snapshots in each run.
 const SNAPSHOT_ENTRIES: u64 = 2_000;
 
-/// The number of log entries between two snapshots in mixes that stress snapshots. Under load this
-/// gives a snapshot every second or two. A master that lags by two such intervals is sent a
-/// snapshot, and the log entries that it lacks are purged shortly after.
+/// The number of log entries between two snapshots in test scenarios that stress snapshots. Under
+/// load this gives a snapshot every second or two. A master that lags by two such intervals is sent
+/// a snapshot, and the log entries that it lacks are purged shortly after.
 const SNAPSHOT_ENTRIES_LOW: u64 = 120;
 
 /// A named test scenario: the workloads to run, the faults to inject meanwhile, and the set-up that
@@ -58,7 +58,7 @@ pub struct Mix {
     pub calm_ms: Range<u64>,
 }
 
-/// The default values for the fields of a mix.
+/// The default values for the fields of a mix (a named combination of workloads and faults).
 const DEFAULT_MIX: Mix = Mix {
     name: "",
     about: "",
@@ -71,8 +71,11 @@ const DEFAULT_MIX: Mix = Mix {
     calm_ms: 300..1_200,
 };
 
-/// Returns all mixes, each with its name, its workloads and the faults that it injects.
+/// Returns all mixes (named test scenarios), each with its workloads and the faults that it
+/// injects.
 pub fn all() -> Vec<Mix> {
+    // The nemeses are the fault injectors, and `calm_ms` is the pause between two faults. The range
+    // passed to `Kill`, `Pause` or `Partition` is how long the fault lasts, in milliseconds.
     vec![
         Mix {
             name: "failover",
@@ -113,8 +116,8 @@ pub fn all() -> Vec<Mix> {
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
                 let mut nemeses: Vec<_> = Crash::for_all_points(4 * SNAPSHOT_ENTRIES_LOW).collect();
-                nemeses.push(Box::new(KillMinion::new(false)));
-                nemeses.push(Box::new(KillMinion::new(true)));
+                nemeses.push(Box::new(KillMinion::new(/* with_jobs */ false)));
+                nemeses.push(Box::new(KillMinion::new(/* with_jobs */ true)));
                 nemeses.push(Box::new(Kill::new(
                     &[VictimGroup::All, VictimGroup::Leader, VictimGroup::Majority],
                     0..500,
@@ -331,7 +334,8 @@ pub fn all() -> Vec<Mix> {
     ]
 }
 
-/// Returns the mix with the given name, or `None` if there is none.
+/// Returns the mix (combination of workloads and faults) with the given name, or `None` if there is
+/// none.
 pub fn named(name: &str) -> Option<Mix> {
     all().into_iter().find(|mix| mix.name == name)
 }
@@ -347,7 +351,8 @@ impl Mix {
         nemeses
     }
 
-    /// Returns the lines that this mix adds to every master's configuration file.
+    /// Returns the lines that this test scenario adds to every master's configuration file, which
+    /// set how often it takes snapshots.
     pub fn master_extra(&self) -> String {
         let entries = self.snapshot_entries;
         let keep = self.snapshot_entries / 4;
@@ -371,7 +376,7 @@ mod tests {
             assert_eq!(mix.nemeses(true).len(), mix.nemeses(false).len() + 1, "{}", mix.name);
             assert!(
                 mix.workloads.contains(&Registers),
-                "{}: write gaps are measured by them",
+                "{}: every mix needs register writes, which measure write outages",
                 mix.name
             );
         }

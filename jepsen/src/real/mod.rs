@@ -128,7 +128,7 @@ impl RealCluster {
         })
         .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == leader);
-        number.context("the leader is one of ours")
+        number.context("the reported leader is not a master of this cluster")
     }
 
     /// Returns the index of the master that `minion` is attached to, as soon as the master with
@@ -145,11 +145,11 @@ impl RealCluster {
                 "{minion} is {:?}",
                 view.presence
             );
-            view.master.context("it is attached somewhere")
+            view.master.context("the connected minion has no master")
         })
         .await?;
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == name);
-        number.context("its master is one of ours")
+        number.context("the minion's master is not a master of this cluster")
     }
 
     /// Kills the master with index `number` with SIGKILL.
@@ -169,7 +169,7 @@ impl RealCluster {
     }
 
     /// Returns the handle for injecting faults into the running minion with index `number`, and
-    /// into the job supervisors that it starts.
+    /// into the supervisor processes that it starts to run jobs.
     pub fn faults_of_minion(&self, number: usize) -> FaultControl {
         FaultControl::of(&self.cluster.fleet.minions[number].dir)
     }
@@ -182,8 +182,8 @@ impl RealCluster {
         Ok(Burst::new(&self.dir.path().join(name), seconds)?)
     }
 
-    /// Waits until each of the `masters` has all outcomes of the burst's jobs, and returns the
-    /// tally of those outcomes.
+    /// Waits until each of the `masters` (given by index) has all outcomes of the series of jobs in
+    /// `burst`, and returns the tally of those outcomes.
     ///
     /// Fails if a master does not get there within [`SETTLE_TIMEOUT`], if the masters hold
     /// different returns, or if `masters` is empty.
@@ -205,7 +205,7 @@ impl RealCluster {
             }
         }
 
-        first.context("at least one master is asked")
+        first.context("`masters` is empty")
     }
 
     /// Runs the `saltern` CLI against the masters with the given indexes, and returns its output
@@ -222,8 +222,8 @@ impl RealCluster {
     }
 }
 
-/// Converts the test's options into the lab's plan for a cluster in `dir`, with fault injection
-/// enabled.
+/// Converts a test's options into the description from which `saltern_lab` starts a cluster in
+/// `dir`, with fault injection enabled.
 fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
     FleetPlan {
         masters: options.masters,
@@ -246,7 +246,7 @@ pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) ->
     let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE_TIMEOUT));
     loop {
         let error = match check().await {
-            Ok(found) => return Ok(found),
+            Ok(value) => return Ok(value),
             Err(error) => error,
         };
         tokio::select! {

@@ -29,7 +29,7 @@ pub struct FaultCounts {
     pub observed: u32,
 }
 
-/// The results of one run of a mix on real processes.
+/// The results of one run of a mix (a named combination of workloads and faults) on real processes.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The name of the mix (the set of workloads and faults) that ran.
@@ -38,7 +38,7 @@ pub struct Report {
     pub options: Options,
     /// The numbers of injected and observed faults, by the name of the nemesis.
     pub fault_counts: BTreeMap<String, FaultCounts>,
-    /// A reason for each nemesis that could not run on this machine.
+    /// The reason for each fault injector that could not run on this machine.
     pub skipped: Vec<String>,
     /// The number of successful client requests, and the total number.
     pub operations: (usize, usize),
@@ -67,6 +67,10 @@ pub struct Report {
 
 impl Report {
     /// Checks the `history` of a run and builds its report.
+    ///
+    /// `skipped` holds the reasons why any fault injectors could not run, `power_cycles` the number
+    /// of simulated power losses, and `weather` the packet counts of the simulated bad network, if
+    /// there was one.
     #[expect(clippy::too_many_arguments, reason = "everything that is known of a run, once")]
     pub fn new(
         mix: &Mix,
@@ -90,6 +94,7 @@ impl Report {
         let total = kinds.values().map(|(_, total)| total).sum::<usize>();
         let operations = (succeeded, total);
 
+        // Each sighting after the first is a change of leader.
         let leader_sightings =
             history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
         Self {
@@ -117,6 +122,10 @@ impl Report {
     }
 
     /// Returns a summary of the run as a JSON object, which `saltern-jepsen results` reads.
+    ///
+    /// `mix` names the test scenario, `planted` a deliberate bug, and `power` tells whether power
+    /// loss was added. `carried_out` counts the successful operations, `struck` the faults of each
+    /// kind, and `weather` the packets of a simulated bad network.
     pub fn summary(&self) -> Value {
         let truncate = |violation: &Violation| {
             violation.to_string().chars().take(VIOLATION_CHARS_MAX).collect::<String>()
@@ -129,12 +138,12 @@ impl Report {
             self.kinds.iter().map(|(kind, (succeeded, total))| (kind, json!([succeeded, total])));
         let phases =
             self.phases.iter().map(|(phase, succeeded, total)| (phase, json!([succeeded, total])));
-        let weather = self.weather.map(|felt| {
+        let weather = self.weather.map(|packets| {
             json!({
-                "carried": felt.carried,
-                "lost": felt.lost,
-                "doubled": felt.duplicated,
-                "overtaken": felt.overtaken,
+                "carried": packets.carried,
+                "lost": packets.lost,
+                "doubled": packets.duplicated,
+                "overtaken": packets.overtaken,
             })
         });
         let first_violations: Vec<_> =
@@ -189,6 +198,9 @@ fn write_gaps(f: &mut fmt::Formatter<'_>, name: &str, cause: &str, gaps: &[u64])
 }
 
 impl fmt::Display for Report {
+    /// Writes the report of a run for the terminal: the operations, the faults, the outages, the
+    /// violations and the verdict. A nemesis is a fault injector, "weather" is a simulated bad
+    /// network, and a mix is a test scenario.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (succeeded, total) = self.operations;
         writeln!(

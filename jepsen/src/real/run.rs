@@ -65,7 +65,8 @@ const CLIENTS_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// three times what a minion needs to leave a frozen master.
 const ATTACHED_WITHIN: Duration = Duration::from_secs(60);
 
-/// The options for one run of a mix on real processes.
+/// The options for one run of a mix (a named combination of workloads and faults) on real
+/// processes.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The seed that determines the plan of faults and the clients' operations.
@@ -103,9 +104,9 @@ pub fn missing_feature(error: &anyhow::Error) -> Option<MissingPrerequisite> {
     }
 }
 
-/// Runs a mix in a new temporary directory and returns its history and report. The directory is
-/// retained if the run does not pass. This process must already be inside the run's namespaces (see
-/// [`super::inside`]).
+/// Runs a mix (a named combination of workloads and faults) in a new temporary directory and
+/// returns its history and report. The directory is retained if the run does not pass. This process
+/// must already be inside its own Linux namespaces (see [`super::namespaces`]).
 ///
 /// Fails if the run cannot be carried out. [`missing_feature`] tells whether the cause is a feature
 /// that this machine lacks.
@@ -135,7 +136,7 @@ fn keep(dir: tempfile::TempDir) -> std::path::PathBuf {
     dir.keep()
 }
 
-/// Returns the `saltern-jepsen` command line that repeats a run with the same plan.
+/// Returns the `saltern-jepsen` command line that repeats a run with the same seed and options.
 pub fn replay(mix: &Mix, options: &Options) -> String {
     let Options { seed, time, masters, power, planted, readers } = options;
     let power = if *power { " --power" } else { "" };
@@ -150,8 +151,11 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
     )
 }
 
-/// Starts the cluster in `dir`, runs the mix's phases, makes the final reads and checks the
-/// history.
+/// Starts a cluster in `dir`, runs the workloads and faults of `mix` (a test scenario), reads every
+/// master's final data and checks the history.
+///
+/// There are three kinds of minion. Workers are processes that run jobs, guests are processes whose
+/// keys come and go, and the swarm is one process that simulates many minions.
 async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<FinishedRun> {
     let layout = Layout {
         masters: options.masters,
@@ -167,27 +171,27 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     };
 
     let mut testbed = Testbed::start_all(layout, dir).await?;
-    let load = WorkloadContext::new(&testbed)?;
-    for minion in &load.guests[..] {
+    let workloads = WorkloadContext::new(&testbed)?;
+    for minion in &workloads.guests[..] {
         // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
         let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
-        load.site.history.note("setup", op, 0, load.site.now());
+        workloads.site.history.note("setup", op, 0, workloads.site.now());
     }
 
     // Run the workloads and the faults.
-    let came_up = load.site.now();
+    let came_up = workloads.site.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
-    let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &load).await {
+    let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &workloads).await {
         // A process no longer starts. Check the history so far, which names that process.
         Err(error) if error.is::<MasterDown>() => {
-            return Ok(ended_early(mix, options, &testbed, &load));
+            return Ok(ended_early(mix, options, &testbed, &workloads));
         }
         result => result?,
     };
 
     // Give the swarm's minions time to attach to a master again.
     if let Some(swarm) = &mut testbed.swarm {
-        failover::wait_for_all(&load, swarm, ATTACHED_WITHIN).await;
+        failover::wait_for_all(&workloads, swarm, ATTACHED_WITHIN).await;
     }
 
     // Stop the guests (the minions whose keys come and go) before the final reads. They enrol again
@@ -197,10 +201,10 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     }
 
     // Let open jobs finish, then record what every master and disk holds.
-    settle::wait_until_settled(&load.site).await;
-    settle::read_all(&load).await?;
+    settle::wait_until_settled(&workloads.site).await;
+    settle::read_all(&workloads).await?;
 
-    let history = load.site.history.operations();
+    let history = workloads.site.history.operations();
     let weather = testbed.net.packet_counts();
     let report = Report::new(
         mix,
@@ -210,7 +214,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         skipped,
         testbed.power_cycles,
         weather,
-        load.site.now(),
+        workloads.site.now(),
     );
 
     drop(testbed);
@@ -223,11 +227,11 @@ fn ended_early(
     mix: &Mix,
     options: &Options,
     testbed: &Testbed,
-    load: &WorkloadContext,
+    workloads: &WorkloadContext,
 ) -> FinishedRun {
-    let history = load.site.history.operations();
+    let history = workloads.site.history.operations();
     let weather = testbed.net.packet_counts();
-    let now = load.site.now();
+    let now = workloads.site.now();
     let fault_counts = BTreeMap::new();
     let report = Report::new(
         mix,
@@ -243,12 +247,13 @@ fn ended_early(
 }
 
 /// Runs the workloads through the quiet, fault and healed phases, and then stops them. Returns the
-/// fault counts by nemesis, and the reasons why any nemeses cannot run on this machine.
+/// fault counts by nemesis (fault injector), and the reasons why any nemeses cannot run on this
+/// machine.
 async fn run_phases(
     mix: &Mix,
     options: &Options,
     testbed: &mut Testbed,
-    load: &WorkloadContext,
+    workloads: &WorkloadContext,
 ) -> anyhow::Result<(BTreeMap<String, FaultCounts>, Vec<String>)> {
     // Leave out the nemeses that this machine does not support.
     let mut nemeses = Vec::new();
@@ -266,41 +271,42 @@ async fn run_phases(
 
     // Start the clients and let them work undisturbed at first.
     let quiet = (options.time * QUIET_PERCENT / 100).max(QUIET_MIN);
-    let begun = load.site.now();
+    let begun = workloads.site.now();
     let mut clients = JoinSet::new();
-    load.start(mix.workloads, options.readers, &mut clients);
-    begin_phase(load, "quiet");
+    workloads.start(mix.workloads, options.readers, &mut clients);
+    begin_phase(workloads, "quiet");
     tokio::time::sleep(quiet).await;
-    extend_phase_if_needed(load).await;
-    begin_phase(load, "faults");
+    extend_phase_if_needed(workloads).await;
+    begin_phase(workloads, "faults");
 
     let mut fault_counts: BTreeMap<String, FaultCounts> = BTreeMap::new();
     let mut next = 0;
-    while next < nemeses.len() || load.site.now() < begun + options.time.saturating_sub(quiet) {
+    while next < nemeses.len() || workloads.site.now() < begun + options.time.saturating_sub(quiet)
+    {
         // Use the nemeses round-robin. The loop condition gives each at least one turn, even in the
         // shortest run.
         let count = nemeses.len();
         let nemesis = &mut nemeses[next % count];
         next += 1;
-        let observed = run_fault(nemesis.as_mut(), testbed, load).await?;
+        let observed = run_fault(nemesis.as_mut(), testbed, workloads).await?;
         let counts = fault_counts.entry(nemesis.name().to_owned()).or_default();
         counts.injected += 1;
         counts.observed += u32::from(observed);
         if let Some(swarm) = &mut testbed.swarm {
-            failover::record_swarm_events(load, swarm);
+            failover::record_swarm_events(workloads, swarm);
         }
         pause(testbed, &mix.calm_ms).await;
     }
 
     // Heal everything and let the clients work undisturbed again.
-    extend_phase_if_needed(load).await;
-    begin_phase(load, "healed");
+    extend_phase_if_needed(workloads).await;
+    begin_phase(workloads, "healed");
     testbed.recover_all().await?;
     tokio::time::sleep(quiet).await;
-    extend_phase_if_needed(load).await;
+    extend_phase_if_needed(workloads).await;
 
     // Stop the clients and wait for their last operations.
-    load.site.stop.cancel();
+    workloads.site.stop.cancel();
     let join_clients = async {
         while let Some(joined) = clients.join_next().await {
             joined?;
@@ -324,14 +330,14 @@ async fn run_phases(
 async fn run_fault(
     nemesis: &mut dyn Nemesis,
     testbed: &mut Testbed,
-    load: &WorkloadContext,
+    workloads: &WorkloadContext,
 ) -> anyhow::Result<bool> {
-    let context = &load.site;
+    let context = &workloads.site;
     let requested_at = context.now();
     testbed.fault_started_at = None;
-    let made = nemesis.inject(testbed).await;
-    let InjectedFault { description: description, victims } = match made {
-        Ok(made) => made,
+    let injection = nemesis.inject(testbed).await;
+    let InjectedFault { description, victims } = match injection {
+        Ok(fault) => fault,
         Err(error) => return Err(error.context(format!("making the fault {:?}", nemesis.name()))),
     };
 
@@ -357,6 +363,9 @@ async fn run_fault(
 
     tracing::info!(at_ms = context.now().as_millis(), seen = evidence, "healed");
     testbed.recover_all().await?;
+
+    // Record a fault without evidence as refused, so that it does not count. A fault has no log
+    // index, hence the 0.
     let observed = evidence.is_some();
     let outcome = if observed { OpOutcome::Done(0) } else { OpOutcome::Refused };
     context.record("nemesis", Op::Strike { strike: description, victims }, outcome, begun);
@@ -365,9 +374,9 @@ async fn run_fault(
 
 /// Extends the current phase until enough client operations have succeeded, by at most 30 seconds.
 /// On a busy machine faults take longer, while the pauses between them do not.
-async fn extend_phase_if_needed(load: &WorkloadContext) {
+async fn extend_phase_if_needed(workloads: &WorkloadContext) {
     for _ in 0..OVERTIME_SECONDS_MAX {
-        if check::has_enough_successes(&load.site.history.operations()) {
+        if check::has_enough_successes(&workloads.site.history.operations()) {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -381,13 +390,13 @@ async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
 }
 
 /// Records in the history that the named phase begins now.
-fn begin_phase(load: &WorkloadContext, phase: &str) {
-    tracing::info!(at_ms = load.site.now().as_millis(), "phase {phase}");
-    load.site.record(
+fn begin_phase(workloads: &WorkloadContext, phase: &str) {
+    tracing::info!(at_ms = workloads.site.now().as_millis(), "phase {phase}");
+    workloads.site.record(
         "nemesis",
         Op::Phase { phase: phase.to_owned() },
         OpOutcome::Done(0),
-        load.site.now(),
+        workloads.site.now(),
     );
 }
 
@@ -399,6 +408,7 @@ pub fn judge(
     fault_counts: &BTreeMap<String, FaultCounts>,
     skipped: &[String],
 ) -> Vec<Violation> {
+    // `Violation::Empty` means that the run tested too little to pass.
     let mut violations = check::check(history);
     for cause in skipped {
         violations
@@ -429,9 +439,12 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
+    /// Checks that a run gets the verdict `Unknown` if it tested less than its mix (test scenario)
+    /// promises. The argument of `fault_counts` is how many times the one injected fault was
+    /// observed.
     #[test]
     fn a_run_does_not_pass_with_a_skipped_fault_an_unobserved_fault_or_an_idle_workload() {
-        let mix = super::super::mix::named("failover").expect("it is there");
+        let mix = super::super::mix::named("failover").expect("the mix exists");
         let operation = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 1;
             Operation {

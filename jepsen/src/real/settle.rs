@@ -56,8 +56,8 @@ pub async fn wait_until_settled(context: &ClientContext) {
 /// minion started.
 ///
 /// Fails if a master does not answer in time, or if a record on disk is unreadable.
-pub async fn read_all(load: &WorkloadContext) -> anyhow::Result<()> {
-    let context = &load.site;
+pub async fn read_all(workloads: &WorkloadContext) -> anyhow::Result<()> {
+    let context = &workloads.site;
 
     // Collect the jobs to read, starting with those that were acknowledged to a client.
     let mut jids = BTreeSet::new();
@@ -67,13 +67,13 @@ pub async fn read_all(load: &WorkloadContext) -> anyhow::Result<()> {
         }
     }
 
-    // Add the jobs that any master lists. The same listings give the contents of the append
-    // workload's lists.
+    // Add the jobs that any master lists. The same listings give the lists of the append workload,
+    // which treats each minion's jobs as a list and starts with empty lists in each round.
     let mut lists_by_master = Vec::new();
-    for (number, port) in load.endpoints.iter().enumerate() {
+    for (number, endpoint) in workloads.endpoints.iter().enumerate() {
         let jobs = list_jobs(context, number)
             .await
-            .with_context(|| format!("the jobs of {}", port.master))?;
+            .with_context(|| format!("the jobs of {}", endpoint.master))?;
         let ours = |job: &&JobSummary| is_workload_job(job);
         jids.extend(jobs.iter().filter(ours).map(|job| job.jid));
         lists_by_master.push(append::lists_by_round(&jobs));
@@ -82,20 +82,20 @@ pub async fn read_all(load: &WorkloadContext) -> anyhow::Result<()> {
     // Record each master's lists for every round, and then its other data.
     let rounds: BTreeSet<u64> =
         lists_by_master.iter().flat_map(|lists| lists.keys().copied()).collect();
-    for (number, port) in load.endpoints.iter().enumerate() {
+    for (number, endpoint) in workloads.endpoints.iter().enumerate() {
         let at = context.now();
         for round in &rounds {
             let lists = lists_by_master[number].get(round).cloned().unwrap_or_default();
-            context.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
+            context.history.note(&endpoint.master, Op::FinalLists { round: *round, lists }, 0, at);
         }
 
-        read_master(load, number, &jids)
+        read_master(workloads, number, &jids)
             .await
-            .with_context(|| format!("what {} holds", port.master))?;
+            .with_context(|| format!("what {} holds", endpoint.master))?;
     }
 
     // Record the pushed files and the minions' own records on disk.
-    super::workload::pushes::read_all(load).await;
+    super::workload::pushes::read_all(workloads).await;
     record_start_counts(context)?;
     record_batch_executions(context)
 }
@@ -126,15 +126,17 @@ async fn list_jobs(context: &ClientContext, number: usize) -> anyhow::Result<Vec
     }
 }
 
-/// Records the keys, the registers, the mine and the jobs `jids` of the master with index `number`
-/// as final reads in the history.
+/// Reads the minion keys, the registers (replicated settings that the test writes), the mine and
+/// the jobs `jids` from the master with index `number` at the end of a run, and records them in the
+/// history.
 async fn read_master(
-    load: &WorkloadContext,
+    workloads: &WorkloadContext,
     number: usize,
     jids: &BTreeSet<JobId>,
 ) -> anyhow::Result<()> {
-    let context = &load.site;
-    let master = &load.endpoints[number].master;
+    // The 0 in each record below is its Raft log index, which final reads do not have.
+    let context = &workloads.site;
+    let master = &workloads.endpoints[number].master;
     let client = || -> Client { context.client_of(number) };
     let keys =
         retry(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
@@ -160,7 +162,7 @@ async fn read_master(
             .await?
             .value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
-    counters.retain(|minion, _| load.workers.contains(minion));
+    counters.retain(|minion, _| workloads.workers.contains(minion));
     context.history.note(master, Op::FinalMine { counters }, 0, context.now());
 
     // Read the jobs concurrently. `Some(None)` means that the jid belongs to a job that no workload
@@ -169,12 +171,12 @@ async fn read_master(
     let mut reads = reads.buffer_unordered(READERS);
     while let Some(read) = reads.next().await {
         let (jid, view) = read?;
-        let seen = view.as_ref().map(jobs::to_history_job);
-        ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
+        let observed = view.as_ref().map(jobs::to_history_job);
+        ensure!(observed != Some(None), "{master} shows another job as {jid}: {view:?}");
 
         context.history.note(
             master,
-            Op::FinalJob { jid: jid.to_string(), job: seen.flatten() },
+            Op::FinalJob { jid: jid.to_string(), job: observed.flatten() },
             0,
             at,
         );

@@ -3,8 +3,8 @@
 //! which nemeses build faults, such as killing or pausing a master.
 //!
 //! ```text
-//!   Testbed { net, disks, cluster, swarm, site }   nemeses change it, one at a time;
-//!                                                  workload clients share only its `site`
+//!   Testbed { net, disks, cluster, swarm, context }   nemeses change it, one at a time;
+//!                                                     workload clients share only its `context`
 //! ```
 //!
 //! The testbed keeps three invariants:
@@ -39,8 +39,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The maximum time from a master's start to its first consistent read, and for a swarm to become
-/// ready. It allows for a busy machine.
+/// The maximum time from a master's start to its first consistent read, and for all simulated
+/// minions to become ready. It allows for a busy machine.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The maximum time for all threads of a process to stop after SIGSTOP. No thread stays in the
@@ -53,11 +53,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The timeout for a request that changes the cluster, such as a membership change.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The number of swarm minions that are started per second.
+/// The number of simulated minions that are started per second.
 const SWARM_PER_SECOND: usize = 40;
 
 /// The configuration line that sets the disk space that masters keep free. The reserve is low
-/// because the test disks are small, and the machine itself may have little space left.
+/// because the loop-device disks that tests give to masters are small, and the machine itself may
+/// have little space left.
 const DISK_RESERVE_CONFIG: &str = "disk_reserve_mib: 32\n";
 
 /// The environment variable that switches on a planted bug, a deliberate mistake that the checkers
@@ -92,7 +93,8 @@ pub struct Layout {
     /// The number of additional minion processes whose keys are accepted and revoked during the
     /// run.
     pub guests: usize,
-    /// The number of simulated minions in the swarm. With 0, no swarm is started.
+    /// The number of simulated minions, which all run in one process (the swarm). With 0, that
+    /// process is not started.
     pub swarm: usize,
     /// The kind of network link between the hosts.
     pub wires: LinkKind,
@@ -169,12 +171,14 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    /// Creates the network and disks of `layout`, then starts its masters, minions and swarm. All
-    /// files go into `dir`.
+    /// Creates the network and disks of `layout`, then starts its masters, its minions and its
+    /// swarm (one process that simulates many minions). All files go into `dir`.
     ///
     /// Fails if this machine lacks something that the layout needs (network namespaces, loop
     /// devices, libfaketime, the binaries), or if a process does not come up.
     pub async fn start_all(layout: Layout, dir: &Path) -> anyhow::Result<Self> {
+        // Workers run jobs, and guests have their keys changed. Only the masters and the first
+        // minion get disks of their own.
         let minions = layout.workers + layout.guests;
         let net = Net::create(layout.masters, minions, layout.wires, layout.seed)
             .map_err(|error| MissingPrerequisite(error.to_string()))?;
@@ -183,19 +187,22 @@ impl Testbed {
 
         // Run the daemons through wrapper scripts that start each on its own network host.
         let binaries = Binaries::find()?;
-        let starters = dir.join("starters");
+        let launcher_dir = dir.join("starters");
         let programs = Binaries {
             cli: binaries.cli.clone(),
-            master: net::write_launcher(&starters, &binaries.master)?,
-            minion: net::write_launcher(&starters, &binaries.minion)?,
-            swarm: net::write_launcher(&starters, &binaries.swarm)?,
+            master: net::write_launcher(&launcher_dir, &binaries.master)?,
+            minion: net::write_launcher(&launcher_dir, &binaries.minion)?,
+            swarm: net::write_launcher(&launcher_dir, &binaries.swarm)?,
         };
 
         let mut environment = super::faults::environment();
+
+        // Enable a deliberate bug, which the checkers must then find.
         if let Some(planted) = &layout.planted {
             environment.insert(PLANTED_BUG_VARIABLE.into(), planted.clone());
         }
 
+        // Run the masters with libfaketime, so that their clocks can be skewed later.
         if layout.clocks {
             environment.extend(super::nemesis::clock::environment(DIR_PLACEHOLDER)?);
             for number in 1..=layout.masters {
@@ -233,14 +240,14 @@ impl Testbed {
         std::fs::create_dir_all(dir.join(super::workload::starts::BATCH_LOGS))?;
 
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
-        let site = ClientContext::new(sockets, dir, layout.seed);
-        let rng = site.rng(1);
+        let context = ClientContext::new(sockets, dir, layout.seed);
+        let rng = context.rng(1);
         let mut testbed = Self {
             cluster,
             swarm: None,
             disks,
             net,
-            site,
+            site: context,
             isolated: IsolatedMasters::default(),
             rng,
             layout,
@@ -250,6 +257,7 @@ impl Testbed {
             pending_restarts: BTreeMap::new(),
         };
 
+        // Make a draining master move its minions away quickly.
         testbed.set_config("drain_spread_ms", 400).await?;
         testbed.cluster.add_minions(&mut |step| tracing::info!("{step}")).await?;
         testbed.start_swarm().await?;
@@ -266,8 +274,8 @@ impl Testbed {
         Ok(())
     }
 
-    /// Starts the swarm, accepts its keys and waits until all of its minions are ready. Does
-    /// nothing if the layout has no swarm.
+    /// Starts the swarm (one process that simulates many minions), accepts the minions' keys and
+    /// waits until all are ready. Does nothing if this run has no swarm.
     async fn start_swarm(&mut self) -> anyhow::Result<()> {
         if self.layout.swarm == 0 {
             return Ok(());
@@ -292,11 +300,11 @@ impl Testbed {
 
         let count = self.layout.swarm;
         let mut swarm = Swarm::start(&plan)?;
-        swarm
-            .wait("every key to be pending", UP_TIMEOUT, |figures| figures.pending == count)
-            .await?;
+        swarm.wait("every key to be pending", UP_TIMEOUT, |stats| stats.pending == count).await?;
+
+        // Accept the keys through the first master.
         self.cluster.accept_all(0).await?;
-        swarm.wait("the swarm to work", UP_TIMEOUT, |figures| figures.ready == count).await?;
+        swarm.wait("the swarm to work", UP_TIMEOUT, |stats| stats.ready == count).await?;
         self.swarm = Some(swarm);
         Ok(())
     }
@@ -464,8 +472,8 @@ impl Testbed {
         }
     }
 
-    /// Runs `saltern-master ARGS…` with the configuration of a stopped master, on that master's
-    /// host, and returns the output.
+    /// Runs `saltern-master ARGS…` with the configuration of the stopped master with index
+    /// `number`, on that master's host, and returns the output.
     ///
     /// Fails if the command cannot be spawned. The caller checks the exit status.
     pub fn run_master_command(&self, number: usize, args: &[&str]) -> anyhow::Result<Output> {
@@ -520,12 +528,15 @@ impl Testbed {
                 }
             }
 
+            // Record a restart only now that the master serves, dated from the start of its
+            // process.
             if let Some(started) = self.pending_restarts.remove(&number) {
                 let op = Op::Restart { member: self.name(number), cause: None };
                 self.site.record("nemesis", op, OpOutcome::Done(0), started);
             }
         }
 
+        // No master is cut off from a majority any more.
         self.isolated.clear();
 
         // Start the minions that were stopped or have exited.
@@ -572,16 +583,16 @@ impl Testbed {
 
 /// Returns the cluster status as master `number` reports it, or `None` if the request fails or
 /// times out.
-pub async fn status_of(site: &ClientContext, number: usize) -> Option<ClusterStatus> {
-    let mut client = site.client_of(number);
+pub async fn status_of(context: &ClientContext, number: usize) -> Option<ClusterStatus> {
+    let mut client = context.client_of(number);
     let request = client.get::<ClusterStatus>("/v1/cluster/status", "");
     tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok().map(|response| response.value)
 }
 
 /// Returns the leader's name and term, as reported by the masters with the highest term. Returns
 /// `None` if none of them knows a leader.
-pub async fn leader_of(site: &ClientContext) -> Option<(String, u64)> {
-    let statuses = join_all((0..site.masters()).map(|number| status_of(site, number))).await;
+pub async fn leader_of(context: &ClientContext) -> Option<(String, u64)> {
+    let statuses = join_all((0..context.masters()).map(|number| status_of(context, number))).await;
     let highest_term = statuses.iter().flatten().map(|status| status.term).max()?;
     let up_to_date = statuses.into_iter().flatten().filter(|status| status.term == highest_term);
     up_to_date.filter_map(|status| Some((status.leader?, highest_term))).next()

@@ -21,7 +21,8 @@ const FAILOVERS_MIN: u64 = 200;
 /// The minimum number of simulated power failures of a disk in a campaign.
 const POWER_CYCLES_MIN: u64 = 60;
 
-/// The minimum number of test mixes that must run both with and without power loss.
+/// The minimum number of mixes (named combinations of workloads and faults) that must run both with
+/// and without power loss.
 const MIXES_MIN: u64 = 12;
 
 /// The limits for the gap in writes after the leader is killed, in milliseconds: the median, the
@@ -47,7 +48,8 @@ pub struct CampaignFigures {
     pub failovers: u64,
     /// The number of simulated power failures of a disk.
     pub power_cycles: u64,
-    /// The number of test mixes that ran both with and without power loss.
+    /// The number of mixes (named combinations of workloads and faults) that ran both with and
+    /// without power loss.
     pub mixes: u64,
     /// The number of planted (deliberate) bugs that were caught, and the total number of planted
     /// bugs.
@@ -121,10 +123,11 @@ impl fmt::Display for Limit {
     }
 }
 
-/// Returns every acceptance criterion of a test campaign, evaluated against the measured `figures`.
-pub fn limits(figures: &CampaignFigures) -> Vec<Limit> {
+/// Returns every acceptance criterion of a test campaign (many simulated and real runs), evaluated
+/// against `measurements`.
+pub fn limits(measurements: &CampaignFigures) -> Vec<Limit> {
     let [p50_max, p99_max, longest_max] = WRITE_GAP_MS_MAX;
-    let [caught, total_bugs] = figures.planted;
+    let [caught, total_bugs] = measurements.planted;
     let write_gap_required = format!(
         "p50 ≤ {p50_max} ms, p99 ≤ {p99_max} ms, longest ≤ {longest_max} ms, of ≥ {FAILOVERS_MIN}"
     );
@@ -135,29 +138,32 @@ pub fn limits(figures: &CampaignFigures) -> Vec<Limit> {
 
     let minion_gap_required = format!("p99 ≤ {MINION_GAP_MS_MAX} ms");
     let restart_required = format!("longest ≤ {WHOLE_CLUSTER_MS_MAX} ms");
+
+    // A volume is a count with a required minimum. A gap is the length of an outage. A mix is a
+    // test scenario, and planted bugs are deliberate ones that test the checkers.
     vec![
-        Limit::volume("simulated seeds", SEEDS_MIN, figures.seeds),
-        Limit::volume("operations on real processes", OPERATIONS_MIN, figures.operations),
-        Limit::volume("leaders struck and replaced", FAILOVERS_MIN, figures.failovers),
-        Limit::volume("power cycles of a disk", POWER_CYCLES_MIN, figures.power_cycles),
-        Limit::volume("mixes with and without power loss", MIXES_MIN, figures.mixes),
+        Limit::volume("simulated seeds", SEEDS_MIN, measurements.seeds),
+        Limit::volume("operations on real processes", OPERATIONS_MIN, measurements.operations),
+        Limit::volume("leaders struck and replaced", FAILOVERS_MIN, measurements.failovers),
+        Limit::volume("power cycles of a disk", POWER_CYCLES_MIN, measurements.power_cycles),
+        Limit::volume("mixes with and without power loss", MIXES_MIN, measurements.mixes),
         Limit::volume("planted bugs caught", total_bugs, caught),
         Limit::gap(
             "write gap after a leader's kill",
             write_gap_required,
-            &figures.leader_kills_ms,
+            &measurements.leader_kills_ms,
             write_gaps_ok,
         ),
         Limit::gap(
             "minion gap after its master's kill",
             minion_gap_required,
-            &figures.minions_ms,
+            &measurements.minions_ms,
             |gaps| gaps.p99 <= MINION_GAP_MS_MAX,
         ),
         Limit::gap(
             "first write after the whole cluster lost power",
             restart_required,
-            &figures.whole_cluster_ms,
+            &measurements.whole_cluster_ms,
             |gaps| gaps.max <= WHOLE_CLUSTER_MS_MAX,
         ),
     ]
@@ -167,7 +173,7 @@ pub fn limits(figures: &CampaignFigures) -> Vec<Limit> {
 mod tests {
     use super::*;
 
-    /// Returns figures that meet every criterion exactly.
+    /// Returns measurements that just meet every acceptance criterion.
     fn passing() -> CampaignFigures {
         CampaignFigures {
             seeds: 500,
@@ -182,9 +188,13 @@ mod tests {
         }
     }
 
-    /// Returns the table row of each criterion that `figures` does not meet.
-    fn unmet_limits(figures: &CampaignFigures) -> Vec<String> {
-        limits(figures).iter().filter(|limit| !limit.is_met()).map(ToString::to_string).collect()
+    /// Returns the table row of each acceptance criterion that `measurements` does not meet.
+    fn unmet_limits(measurements: &CampaignFigures) -> Vec<String> {
+        limits(measurements)
+            .iter()
+            .filter(|limit| !limit.is_met())
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]
@@ -197,14 +207,17 @@ mod tests {
         );
     }
 
+    /// Checks that each acceptance criterion of a test campaign depends only on its own figure.
+    /// `passing` returns figures that meet all criteria.
     #[test]
     fn each_limit_fails_on_its_own_figure_only() {
+        // Builds 200 outage lengths with the given median, 99th percentile and maximum.
         let gaps = |median: u64, high: u64, longest: u64| {
             [vec![median; 150], vec![high; 49], vec![longest]].concat()
         };
 
         // Each case makes one figure just too bad, and gives text from the row that must then fail.
-        for (figures, expected) in [
+        for (measurements, expected) in [
             (
                 CampaignFigures { seeds: 499, ..passing() },
                 "| simulated seeds | ≥ 500 | 499 | **no** |",
@@ -227,7 +240,7 @@ mod tests {
             (CampaignFigures { minions_ms: vec![5_001], ..passing() }, "minion gap"),
             (CampaignFigures { whole_cluster_ms: Vec::new(), ..passing() }, "| – | not measured |"),
         ] {
-            let broken = unmet_limits(&figures);
+            let broken = unmet_limits(&measurements);
             assert!(broken.len() == 1 && broken[0].contains(expected), "{expected} in {broken:?}");
         }
     }

@@ -86,7 +86,8 @@ pub fn page(run: &Run<'_>) -> String {
     html_page(&format!("{}: {verdict}", run.title), include_str!("style.css"), content)
 }
 
-/// Renders the facts of the run, its size, and the command that repeats it.
+/// Renders the top of the report: the run's parameters (such as its seed), its operation count and
+/// duration, and the command that repeats it.
 fn summary(run: &Run<'_>, series: &Series) -> Markup {
     let client_operations =
         run.operations.iter().filter(|operation| operation.op.is_client_request());

@@ -83,11 +83,13 @@ fn a_series_counts_what_happened_in_each_step() {
     assert_eq!(series.leaders, [band(100, 5_400, "m1"), band(5_400, 20_010, "m2")]);
     assert_eq!(series.minions, [(200, 1), (300, 2), (5_100, 1), (5_900, 2)]);
 
-    let lanes: Vec<&str> = series.faults.iter().map(|band| band.name.as_str()).collect();
-    assert_eq!(lanes, ["kill", "partition halves"]);
+    let fault_kinds: Vec<&str> = series.faults.iter().map(|band| band.name.as_str()).collect();
+    assert_eq!(fault_kinds, ["kill", "partition halves"]);
     assert_eq!(operation_summaries(&history())[0].1, [398, 1, 1]);
 }
 
+/// Checks that the HTML report of a run needs no other file, escapes text from the run, and shows
+/// the operations that are evidence for each violation.
 #[test]
 fn a_page_is_self_contained_and_has_no_scripts() {
     let history = history();
@@ -137,12 +139,12 @@ fn a_page_is_self_contained_and_has_no_scripts() {
 
     // A violation shows the operation that it refers to by client and time (write 7), and the
     // newest operations on the register that it names (write 400).
-    assert_eq!(page.matches("&quot;v&quot;:7,").count(), 1, "the operation that is named");
-    assert!(page.contains("&quot;v&quot;:400"), "the operations that show it");
+    assert_eq!(page.matches("&quot;v&quot;:7,").count(), 1, "write 7 is shown once");
+    assert!(page.contains("&quot;v&quot;:400"), "the newest write is shown");
 
     // Set `SALTERN_PAGE` to save the page and view it in a browser.
     if let Ok(path) = std::env::var("SALTERN_PAGE") {
-        std::fs::write(path, page).expect("written where it was asked for");
+        std::fs::write(path, page).expect("SALTERN_PAGE is writable");
     }
 }
 

@@ -106,6 +106,8 @@ pub fn strip_comments_and_literals(source: &str) -> String {
             }
             '/' if chars.get(at + 1) == Some(&'*') => block_comment_length(&chars, at),
             '"' => string_length(&chars, at),
+            // An `r` may begin a raw string unless it continues an identifier. `br` begins a raw
+            // byte string.
             'r' if at == 0 || !is_identifier_char(chars[at - 1]) || chars[at - 1] == 'b' => {
                 raw_string_length(&chars, at).unwrap_or(0)
             }

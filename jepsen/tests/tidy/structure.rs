@@ -29,9 +29,9 @@ fn product_modules<'a>(
 fn segments_after(code: &str, root: &str) -> Vec<String> {
     let word =
         |text: &str| text.trim_start().chars().take_while(|c| is_identifier_char(*c)).collect();
-    let mut found = Vec::new();
+    let mut segments = Vec::new();
     for rest in code.split(root).skip(1) {
-        found.push(word(rest));
+        segments.push(word(rest));
 
         // If a braced list follows, take the first segment of each of its top-level entries.
         let mut depth = 0;
@@ -39,13 +39,13 @@ fn segments_after(code: &str, root: &str) -> Vec<String> {
             depth += i32::from(c == '{') - i32::from(c == '}');
             match (depth, c) {
                 (0, _) => break,
-                (1, '{' | ',') => found.push(word(&rest[at + 1..])),
+                (1, '{' | ',') => segments.push(word(&rest[at + 1..])),
                 _ => {}
             }
         }
     }
 
-    found
+    segments
 }
 
 /// Returns a complaint for each crate whose top-level modules import each other in a cycle.

@@ -12,7 +12,8 @@ const LIST: &str = "jepsen/optional-tests.txt";
 /// The script that selects optional tests for a commit.
 const SCRIPT: &str = "jepsen/select-tests";
 
-/// The reason that the script prints for a comparison that the change requires.
+/// The reason that `jepsen/select-tests` prints when a change requires a test that compares Saltern
+/// with stock Salt.
 const COMPARISON: &str = "compares the change with stock Salt";
 
 /// Returns the text of the file at `path`.
@@ -20,7 +21,7 @@ fn text_of<'a>(files: &'a [File], path: &str) -> &'a str {
     &files.iter().find(|file| file.path == path).expect(path).text
 }
 
-/// Returns the value of a numeric constant of the script.
+/// Returns the value of the numeric constant `name` in the script `jepsen/select-tests`.
 fn script_constant(name: &str) -> u32 {
     let script = include_str!("../../select-tests");
     let prefix = format!("readonly {name}=");

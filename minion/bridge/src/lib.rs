@@ -70,7 +70,8 @@ pub struct Settings {
 pub struct Bridge {
     settings: Settings,
     clock: Arc<dyn Clock>,
-    /// The running Python process, if any, and the last `setup` message that it accepted.
+    /// The running Python process, if any, and the last `setup` message (the minion's options,
+    /// grains and pillar) that it accepted.
     running: Option<(PythonProcess, Value)>,
 }
 
@@ -84,10 +85,10 @@ impl Settings {
     /// Returns the Python interpreter to run: the configured one, else the one from Salt's official
     /// packages, else the system's `python3`.
     pub fn python(&self) -> &Path {
-        let usual = || {
+        let default_python = || {
             Path::new(if Path::new(PACKAGED_PYTHON).exists() { PACKAGED_PYTHON } else { "python3" })
         };
-        self.python.as_deref().unwrap_or_else(usual)
+        self.python.as_deref().unwrap_or_else(default_python)
     }
 }
 
@@ -111,8 +112,8 @@ impl Bridge {
         Self { settings, clock, running: None }
     }
 
-    /// Returns whether a Python process is running. Such a process retains state from earlier
-    /// requests.
+    /// Returns whether a Python process is already running. Such a process still holds whatever
+    /// Salt's modules cached during earlier requests.
     pub fn is_warm(&self) -> bool {
         self.running.is_some()
     }
@@ -125,7 +126,8 @@ impl Bridge {
         }
     }
 
-    /// Runs `request` in Salt for `minion`, and starts Python first if it is not running.
+    /// Runs `request` in stock Salt for `minion`, and starts Python first if it is not running.
+    /// `peer` serves the files and function calls that Python asks for meanwhile.
     ///
     /// Fails if Python does not start or does not answer, or if Salt raises an exception.
     pub fn request(

@@ -69,6 +69,7 @@ pub fn parse_state_result(returned: &Value) -> Option<StateResult> {
         changes: changes.into(),
         comment: to_text(&returned["comment"]),
         warnings: returned["warnings"].as_array().into_iter().flatten().map(to_text).collect(),
+        refused: false,
         skip_req: returned["skip_req"] == true,
     })
 }

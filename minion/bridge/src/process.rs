@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The interval between two checks of the limits. Python can allocate some tens of MiB in this
-/// time.
+/// The interval between two checks of Python's time and memory limits. Python can allocate some
+/// tens of MiB in this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The maximum length of a line from Python, in bytes. This is about 100 times the size of the
@@ -73,6 +73,7 @@ impl PythonProcess {
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         socket.set_write_timeout(Some(POLL_INTERVAL))?;
 
+        // `-s` keeps Python from loading packages from the user's home directory.
         let mut command = Command::new(settings.python());
         command
             .arg("-s")
@@ -83,7 +84,7 @@ impl PythonProcess {
             .env("LANG", "C.UTF-8");
 
         // Make the order of Python's sets deterministic. Modules print sets in their comments, and
-        // a plan is only applied if a second process reports the same text.
+        // a saved dry run (a plan) is only applied if a second process reports the same text.
         command.env("PYTHONHASHSEED", "0");
         command.envs(
             INHERITED_VARIABLES
@@ -184,11 +185,17 @@ impl PythonProcess {
                     }
                     return Ok(result);
                 }
+
+                // Python needs a file of the state tree. The reply is its local path, or null if it
+                // is missing.
                 PythonMessage::File { environment, path } => {
                     self.file_count += 1;
-                    let spare = self.temp_dir.path().join(format!("file-{}", self.file_count));
-                    let found = peer.file(&environment, &path, &spare);
-                    found.map(|found| found.map(|path| path.to_string_lossy().into_owned()).into())
+                    let scratch_path =
+                        self.temp_dir.path().join(format!("file-{}", self.file_count));
+                    let local_path = peer.file(&environment, &path, &scratch_path);
+                    local_path.map(|local_path| {
+                        local_path.map(|path| path.to_string_lossy().into_owned()).into()
+                    })
                 }
                 PythonMessage::List { environment } => peer
                     .tree()
@@ -202,7 +209,8 @@ impl PythonProcess {
         }
     }
 
-    /// Writes `message` as one line of JSON, and checks the limits before each write.
+    /// Writes `message` to Python as one line of JSON. Fails if the request is cancelled,
+    /// `deadline` passes, or Python exits or uses too much memory.
     fn send(
         &mut self,
         message: &Value,
@@ -219,7 +227,8 @@ impl PythonProcess {
         Ok(())
     }
 
-    /// Reads and parses the next line from Python, and checks the limits before each read.
+    /// Reads and parses the next line from Python. Fails if the line is invalid, the request is
+    /// cancelled, `deadline` passes, or Python exits or uses too much memory.
     fn receive(
         &mut self,
         peer: &dyn Peer,

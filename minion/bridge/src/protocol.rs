@@ -83,10 +83,11 @@ impl<'a> From<&SlsSource<'a>> for Request<'a> {
     }
 }
 
-/// Converts template data to JSON without losing bytes or non-string keys, as [`to_json`] does.
+/// Converts template data to JSON. Unlike [`to_json`], this preserves bytes and non-string map
+/// keys.
 ///
-/// Bytes become `{"__bytes__": HEX}`. A map with a non-string key, or with one of these two marker
-/// keys, becomes `{"__pairs__": [[KEY, VALUE], …]}`. The Python side converts both back.
+/// Bytes become `{"__bytes__": HEX}`. A map with a non-string key, or with a key named `__bytes__`
+/// or `__pairs__`, becomes `{"__pairs__": [[KEY, VALUE], …]}`. The Python side converts both back.
 pub fn to_lossless_json(value: &data::Value) -> Value {
     if is_binary(value) {
         return json!({"__bytes__": hex::encode(value.as_bytes().unwrap_or_default())});

@@ -70,7 +70,8 @@ pub struct CustomModules {
     /// The execution functions defined in `_modules`, by `module.function`. They are found by
     /// scanning the source text, so the list may be incomplete.
     pub functions: BTreeMap<String, SourceLocation>,
-    /// The state functions defined in `_states`, found in the same way as `functions`.
+    /// The state functions defined in `_states`, by `module.function`. They are found by scanning
+    /// the source text, so the list may be incomplete.
     pub states: BTreeMap<String, SourceLocation>,
 }
 

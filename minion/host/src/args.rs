@@ -124,7 +124,7 @@ impl Args {
 
     /// Returns the argument `name` as a boolean, or `None` if it is absent.
     ///
-    /// Fails if [`Self::flag`] does not accept the value.
+    /// Fails unless the value is a boolean, 0, 1, or the string `true` or `false`.
     pub fn optional_flag(&self, name: &str) -> Result<Option<bool>, ArgumentError> {
         self.get(name).map(|_| self.flag(name, false)).transpose()
     }
@@ -407,33 +407,34 @@ mod tests {
     #[test]
     fn positional_and_keyword_arguments_are_bound() {
         let args = bind_json(json!(["ls", "/"]), json!({"timeout": "1.5", "__pub_jid": "x"}))
-            .expect("fits");
+            .expect("valid arguments");
         assert_eq!(args.required_text("cmd").expect("given"), "ls");
         assert_eq!(
             args.seconds("timeout").expect("a number"),
             Some(std::time::Duration::from_millis(1500))
         );
         assert_eq!(
-            bind_json(json!([5]), json!({})).expect("fits").text("cmd"),
+            bind_json(json!([5]), json!({})).expect("valid arguments").text("cmd"),
             Ok(Some("5".into()))
         );
     }
 
     #[test]
     fn errors_describe_the_invalid_argument() {
-        for (positional, keywords, expect) in [
+        for (positional, keywords, expected) in [
             (json!([]), json!({}), "cmd is missing"),
             (json!(["a", "b", 1, 2]), json!({}), "at most 3"),
             (json!(["a"]), json!({"cmd": "b"}), "cmd was given twice"),
             (json!(["a"]), json!({"cdw": "b"}), "it has no parameter \"cdw\""),
         ] {
-            let error = bind_json(positional, keywords).expect_err(expect);
-            assert!(error.contains(expect), "{error}");
+            let error = bind_json(positional, keywords).expect_err(expected);
+            assert!(error.contains(expected), "{error}");
         }
 
         let args = bind_json(json!([["a"]]), json!({"timeout": "soon"})).expect("bound");
         assert!(args.text("cmd").is_err() && args.seconds("timeout").is_err());
-        let error = args.flag("timeout", false).expect_err("a text is no truth").to_string();
+        let error =
+            args.flag("timeout", false).expect_err("the string is not a boolean").to_string();
         assert!(error.contains("has to be true or false, not \"soon\""), "{error}");
     }
 }

@@ -11,7 +11,8 @@ use std::sync::Arc;
 pub struct Context {
     /// The minion's ID.
     pub id: MinionId,
-    /// The job's ID, if the call runs in its own supervisor process.
+    /// The job's ID, if the call runs in a separate process that supervises the job, and not inside
+    /// the minion daemon.
     pub job: Option<JobId>,
     /// The minion's grains.
     pub grains: Arc<Map>,

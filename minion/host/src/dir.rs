@@ -99,8 +99,8 @@ impl Encoded for StoredMasterList {
 /// A record of the grains that this minion last reported to the masters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedFacts {
-    /// The minion's ordinal at the time of the report. A minion whose key was deleted and accepted
-    /// again has a different ordinal.
+    /// The minion's ordinal (the number that the cluster gave it on acceptance) at the time of the
+    /// report. A minion whose key was deleted and accepted again has a different ordinal.
     pub ordinal: Ordinal,
     /// The BLAKE3 digest of the encoded grains.
     #[serde(with = "serde_bytes")]
@@ -144,7 +144,8 @@ impl MinionDataDir {
         self.root.join("outbox")
     }
 
-    /// Returns the path of the directory that holds the marker files of supervised jobs.
+    /// Returns the path of the directory that holds the lock and start marker files of the jobs
+    /// that run in their own supervisor process.
     pub fn jobs(&self) -> PathBuf {
         self.root.join("jobs")
     }
@@ -213,8 +214,8 @@ impl MinionDataDir {
         Ok(Identity::from_seed(seed))
     }
 
-    /// Returns the minion's incarnation, and whether this call created it. The incarnation is
-    /// generated and stored on first use.
+    /// Returns the minion's incarnation, the number that identifies this installation of the
+    /// minion, and whether this call created it. It is generated and stored on first use.
     ///
     /// Fails if the file cannot be read, decoded or written.
     pub fn load_or_create_incarnation(
@@ -223,12 +224,13 @@ impl MinionDataDir {
         entropy: &dyn Entropy,
     ) -> Result<(IncarnationRecord, bool), DataDirError> {
         match self.read_record::<IncarnationRecord>(&self.root.join("born"))? {
-            Some(born) => Ok((born, false)),
+            Some(record) => Ok((record, false)),
             None => Ok((self.create_incarnation(None, clock, entropy)?, true)),
         }
     }
 
-    /// Generates and stores a new incarnation that is higher than `old`.
+    /// Generates and stores a new incarnation (the number that identifies this installation of the
+    /// minion) that is higher than `old`.
     ///
     /// The high bits are the wall clock's seconds, so that a reinstalled minion gets a higher
     /// number. The low 24 bits are random, so that two incarnations from the same second differ.
@@ -377,6 +379,7 @@ pub fn lock(root: &Path) -> Result<DataDirLock, DataDirError> {
     use std::io::{Read, Write};
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
+    // Returns a function that wraps an I/O error and adds `path` to its message.
     let disk_error = |path: &Path| {
         let path_text = path.display().to_string();
         move |error: std::io::Error| DataDirError::Disk {

@@ -54,8 +54,8 @@ impl Function {
 
     /// Creates a function that reads the host.
     ///
-    /// The catalog must not mark the function as pure. The function can hang on a mount or a
-    /// program, so it needs a supervisor process.
+    /// The function catalog must not mark it as pure, which would run it inside the minion daemon.
+    /// It can hang on a mount or a program, so it needs its own process that can be killed.
     pub const fn reads(name: &'static str, body: fn(&Host, &Args) -> FunctionResult) -> Self {
         Self { name, body: Body::Reads(body) }
     }

@@ -21,12 +21,11 @@ use rustix::process::{Pid, Signal, getpid, kill_process};
 use saltern_wire::JobId;
 use std::io;
 
-/// The environment variable that marks every process started by a job's supervisor with the job's
-/// ID.
+/// The environment variable that holds the job's ID in every process that a job starts.
 pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 
 /// Kills the remaining processes of job `jid`, and returns how many there were. `supervisor` is the
-/// PID of the job's supervisor, which is also the ID of the job's session.
+/// PID of the process that ran the job, which is also the ID of the job's Unix session.
 ///
 /// Call this repeatedly until it returns 0, because a process that is forked during the scan is
 /// only found by the next call.
@@ -46,8 +45,8 @@ pub fn kill_job_processes(jid: JobId, supervisor: u32) -> io::Result<usize> {
     Ok(members.len())
 }
 
-/// Kills the other processes of a job from within the job's own session. `mark` is the job's value
-/// of [`JOB_VARIABLE`].
+/// Kills the other processes of a job from within the job's own Unix session. `mark` is the value
+/// of [`JOB_VARIABLE`] in the environment of the job's processes.
 ///
 /// Returns a message for the operator that lists the job's surviving processes: those that left the
 /// session, and those that this process has no permission to kill.
@@ -75,6 +74,8 @@ pub fn kill_in_own_session(mark: &str) -> String {
 
     // Kill the job's processes in this session, and collect the names of all that survive.
     for (pid, session) in processes.iter().filter(belongs_to_job) {
+        // The list holds (pid, session) pairs, so this tests whether the session differs from this
+        // process's own.
         let has_detached = !processes.contains(&(own_pid, *session));
         if has_detached || kill_process(*pid, Signal::KILL) == Err(Errno::PERM) {
             let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()))
@@ -161,11 +162,11 @@ mod tests {
             attempts += 1;
         }
 
-        let killed_count = kill_job_processes(jid, session).expect("looked");
-        let is_alive = unrelated.try_wait().expect("ours").is_none();
-        unrelated.kill().expect("ours");
-        unrelated.wait().expect("ours");
-        assert!(attempts < 500, "it leads a session");
+        let killed_count = kill_job_processes(jid, session).expect("the processes can be listed");
+        let is_alive = unrelated.try_wait().expect("our own child").is_none();
+        unrelated.kill().expect("our own child");
+        unrelated.wait().expect("our own child");
+        assert!(attempts < 500, "the child never started its own session");
         assert_eq!((killed_count, is_alive), (0, true));
     }
 }

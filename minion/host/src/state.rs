@@ -203,8 +203,8 @@ impl CheckOutcome {
         }
     }
 
-    /// Returns the result for `test=True`: that of the change's dry-run closure if a `MayChange`
-    /// has one, and otherwise the prediction.
+    /// Returns the state's result for `test=True`. This is the predicted result, unless a
+    /// `MayChange` has a dry-run closure, which is then run to get the result.
     fn dry_run(self, host: &HostMut) -> Result<StateResult, FunctionError> {
         let Self::MayChange(Change { dry_run: Some(dry_run), .. }) = self else {
             return Ok(self.into_prediction());
@@ -215,7 +215,7 @@ impl CheckOutcome {
         // A successful dry run that reports changes has the result `None`, as those changes are
         // still pending.
         Ok(StateResult {
-            result: report.result.filter(|good| !good || report.changes == json!({})),
+            result: report.result.filter(|succeeded| !succeeded || report.changes == json!({})),
             ..report
         })
     }

@@ -49,9 +49,10 @@ pub fn join_lines(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
 }
 
 impl Args {
-    /// Returns the argument `name`, validated by [`checked_word`].
+    /// Returns the argument `name` as a single command-line word.
     ///
-    /// Fails if the argument is absent or is not a valid word.
+    /// Fails if the argument is absent or empty, starts with a hyphen, or has a character that is
+    /// neither alphanumeric nor in `extra_chars`.
     pub fn word(&self, name: &str, extra_chars: &str) -> Result<String, ArgumentError> {
         checked_word(name, &self.required_text(name)?, extra_chars)
     }

@@ -106,6 +106,7 @@ fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult 
         }
     };
 
+    // An entry without a name is a comment or a blank line.
     let format_entry = |Entry { name, target, comment }| {
         if name.is_empty() { comment } else { format!("{name}: {target}{comment}") }
     };

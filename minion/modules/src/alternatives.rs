@@ -84,7 +84,8 @@ impl AlternativesGroup {
             .any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
     }
 
-    /// Reports the missing name as a prerequisite that an earlier state could still provide.
+    /// Returns the check result for a generic name that has no alternatives: a missing
+    /// prerequisite, which an earlier state could still provide.
     fn missing(&self) -> CheckResult {
         CheckOutcome::missing_prerequisite(format!("Alternative for {} doesn't exist", self.name))
     }

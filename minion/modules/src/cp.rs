@@ -118,6 +118,8 @@ fn hash_file(host: &Host, args: &Args) -> FunctionResult {
 /// directory.
 fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
     let mut dest = PathBuf::from(destination(host, args)?);
+
+    // If the destination is a directory, the file keeps its original `name`.
     if let Some(name) = args.text("name")?.filter(|_| host.is_dir(&dest)) {
         dest.push(Path::new(&name).file_name().unwrap_or_default());
     }
@@ -128,9 +130,9 @@ fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
 
     let chunk = BASE64_STANDARD
         .decode(chunk)
-        // Append the chunk to the partial file for this destination. The first chunk starts a new
-        // file.
         .map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
+
+    // Append the chunk to the partial file for this destination. The first chunk starts a new file.
     let dir = Path::new(CACHE_DIR).join("received");
     host.create_cache_dir(&dir)?;
     let partial = dir.join(blake3::hash(dest.as_os_str().as_encoded_bytes()).to_string());

@@ -41,6 +41,8 @@ fn set(host: &Host, args: &Args) -> CheckResult {
     for [question, kind, value] in answers {
         // Compare only the value. The stored type comes from the package's own template.
         let row_prefix = format!("{package}\t{question}\t");
+
+        // Each stored row is `package`, `question`, `type` and `value`, separated by tabs.
         let mut stored = current.0.lines().filter_map(|row| row.strip_prefix(&row_prefix));
         if !stored.any(|rest| rest.split_once('\t').unwrap_or_default().1.trim() == value.trim()) {
             input += &format!("{package} {question} {kind} {value}\n");

@@ -36,7 +36,7 @@ fn flags(args: &Args) -> Result<String, ArgumentError> {
     Ok(flags)
 }
 
-/// Runs `df` with `flags`, and returns a map from each mount point to its device and figures.
+/// Runs `df` with `flags`, and returns a map from each mount point to its device and usage.
 /// `columns` names the four numeric columns.
 fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError> {
     let result = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
@@ -44,16 +44,16 @@ fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError
     // One unreachable mount makes `df` fail, although it still lists the others.
     let output = if result.stdout.is_empty() { result.checked()? } else { result.stdout };
 
-    let row = |line: &str| {
+    let parse_row = |line: &str| {
         let (front, mount) = line.split_at(line.find(" /")? + 1);
         let words: Vec<&str> = front.split_whitespace().collect();
-        let (device, figures) = words.split_last_chunk::<4>()?;
+        let (device, numbers) = words.split_last_chunk::<4>()?;
         let device = device.join(" ");
         let fields =
-            [("filesystem", device.as_str())].into_iter().chain(columns.into_iter().zip(*figures));
+            [("filesystem", device.as_str())].into_iter().chain(columns.into_iter().zip(*numbers));
         Some((mount.to_owned(), fields.collect()))
     };
-    Ok(output.lines().skip(1).filter_map(row).collect())
+    Ok(output.lines().skip(1).filter_map(parse_row).collect())
 }
 
 fn percent(host: &Host, args: &Args) -> FunctionResult {

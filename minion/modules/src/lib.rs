@@ -69,7 +69,7 @@ use std::sync::Arc;
 /// Salt's return code for a function that is not available.
 const RETCODE_UNAVAILABLE: i32 = 254;
 
-/// Declares a state that manages something inside a server.
+/// Declares a Salt state that manages something inside a server such as PostgreSQL or Docker.
 ///
 /// An earlier state of the same run may install that server. If the server does not respond, a dry
 /// run therefore reports a missing prerequisite, and a real run fails.
@@ -186,7 +186,8 @@ pub async fn run(context: Context, call: Invocation) -> Outcome {
     outcome(&call.function, result, cast::millis(elapsed))
 }
 
-/// Runs a function with bound arguments, and moves it to another thread if it may block.
+/// Runs the execution function `entry` with validated arguments, and moves it to another thread if
+/// it may block.
 async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> FunctionResult {
     let name = entry.name;
     match body_of(name) {
@@ -232,7 +233,8 @@ pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
     call_bound(entry, host, args)
 }
 
-/// Runs a function with bound arguments on the calling thread, which may block.
+/// Runs the execution function `entry` with validated arguments on the calling thread, which may
+/// block.
 fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> FunctionResult {
     match body_of(entry.name) {
         Some(Body::Immediate(body) | Body::Blocking(body)) => body(&host.context, &args),

@@ -41,8 +41,9 @@ pub fn module_run_calls(arguments: &Map) -> Vec<Invocation> {
     if calls.is_empty() { parse_old_syntax(&args).into_iter().collect() } else { calls }
 }
 
-/// Parses the new syntax, in which each argument with a dot in its key is a call. Returns each call
-/// with its key. A key may have a `:suffix`, so that the same function can appear twice.
+/// Parses the new syntax of `module.run`, in which each argument with a dot in its name is a call.
+/// Returns each call with that name. A name may have a `:suffix`, so that the same function can
+/// appear twice.
 fn parse_new_syntax(args: &Args) -> Vec<(String, Invocation)> {
     let call = |key: &String| {
         let mut call = Invocation {
@@ -61,9 +62,9 @@ fn parse_new_syntax(args: &Args) -> Vec<(String, Invocation)> {
     args.keywords().keys().filter(|key| key.contains('.')).map(call).collect()
 }
 
-/// Parses the old syntax, in which `name` is the function and the other arguments are its
-/// parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's own
-/// arguments. As in Salt, arguments that the function does not declare are ignored.
+/// Parses the old syntax of `module.run`, in which `name` is the function and the other arguments
+/// are its parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's
+/// own arguments. As in Salt, arguments that the function does not declare are ignored.
 fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
 
@@ -93,6 +94,8 @@ fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
                     .collect();
                 call.arguments.extend_from_slice(args.list(key));
             }
+
+            // `**kwargs` is filled from the `kwargs` argument below.
             ParameterKind::Keywords => {}
         }
     }
@@ -133,8 +136,8 @@ fn check_run(_: &Host, args: &Args) -> CheckResult {
     )
 }
 
-/// Runs all calls of the new syntax, even after one has failed. The state succeeds only if every
-/// call succeeds.
+/// Runs all calls of a `module.run` state, even after one has failed. Each call comes with the name
+/// under which its result is reported. The state succeeds only if every call succeeds.
 fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
     let mut failures = Vec::new();
     let mut successes = Vec::new();

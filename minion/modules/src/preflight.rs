@@ -25,6 +25,7 @@ pub fn check_content(host: &Host, function: &str, args: &Args) -> Result<(), Fun
     let is_tree_url = |url: &Value| url.as_str().is_some_and(|url| url.starts_with("salt://"));
     let is_from_tree = |name: &str| is_set(name) && args.list(name).iter().all(is_tree_url);
 
+    // The content is dropped, because only the errors from building it matter.
     match function {
         "file.managed" if is_from_tree("source") && is_set("template") => Content::from_source(
             host,

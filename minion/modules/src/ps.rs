@@ -165,6 +165,8 @@ fn kill(pid: u32, signal: Signal) -> Result<bool, FunctionError> {
     }
 }
 
+/// Implements `ps.proc_info`: returns the attributes of one process, or only those listed in
+/// `attrs`.
 fn proc_info(host: &Host, args: &Args) -> FunctionResult {
     let pid = pid(args)?;
     let attributes = args.items("attrs")?;

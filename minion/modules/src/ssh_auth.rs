@@ -153,7 +153,7 @@ fn first_field(text: &str) -> (&str, &str) {
     (text, "")
 }
 
-/// Returns the keys that a state specifies: those in the file `source` if that is set, and
+/// Returns the SSH keys that a state specifies: those in the file `source` if that is set, and
 /// otherwise those in the state argument called `argument`.
 fn requested_keys(
     host: &Host,
@@ -211,6 +211,7 @@ fn check_keys(
         };
 
         match desired.iter().find(|key| key.key == stored.key) {
+            // The key is wanted, but its other fields, such as its options or comment, differ.
             Some(key) if *key != stored => {
                 new_content.extend(key.to_line()?);
                 changes.insert(key.key.clone(), "Updated".into());

@@ -149,8 +149,9 @@ impl KnownHosts {
         if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
     }
 
-    /// Writes the file with the `new` keys replacing the SSH host's keys of the same types. If
-    /// `new` is empty, removes all its keys. Returns the state's `changes`.
+    /// Writes `known_hosts` with the `new` keys replacing the SSH host's keys of the same types. If
+    /// `new` is empty, removes all its keys. With `hash_names`, new lines have a hashed host name.
+    /// Returns the state's `changes`.
     fn replace(
         &self,
         host: &HostMut,
@@ -161,9 +162,11 @@ impl KnownHosts {
         Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
     }
 
-    /// Returns the file's text with the `new` keys replacing the SSH host's keys of the same types.
-    /// If `new` is empty, all its keys are removed. With `hash_names`, new lines have a hashed host
-    /// name.
+    /// Returns the text of this `known_hosts` file with the `new` keys replacing the keys of the
+    /// same types (`enc`) for `self.hostname`. If `new` is empty, all keys of that SSH host are
+    /// removed. With `hash_names`, new lines have a hashed host name.
+    ///
+    /// `host` is the local machine, not the SSH host.
     fn text_with(
         &self,
         host: &Host,
@@ -181,7 +184,8 @@ impl KnownHosts {
                 return Some(line.to_owned());
             }
 
-            // Other hosts on the same line retain the key.
+            // Other hosts on the same line retain the key. A name that starts with `|` is hashed,
+            // and is dropped.
             let (names, key) = line.trim().split_once(char::is_whitespace)?;
             let others = Vec::from_iter(
                 names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')),
@@ -190,7 +194,8 @@ impl KnownHosts {
         }));
 
         for HostKey { enc, key } in new {
-            // The salt only has to be unique, not secret.
+            // The salt for hashing the host name only has to be unique, not secret. OpenSSH expects
+            // 20 bytes.
             let salt = blake3::hash(
                 format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros())
                     .as_bytes(),
@@ -231,7 +236,7 @@ impl KnownHosts {
     }
 }
 
-/// Checks `ssh_known_hosts.present`.
+/// Checks `ssh_known_hosts.present`: the file has the given or scanned keys of the SSH host.
 fn present(host: &Host, args: &Args) -> CheckResult {
     let file = KnownHosts::read(host, args)?;
     let hash_names = args.flag("hash_known_hosts", true)?;
@@ -274,7 +279,7 @@ fn present(host: &Host, args: &Args) -> CheckResult {
                 file.write(
                     host,
                     &file.path.with_added_extension("old"),
-                    file.text_with(host, &desired, false)?,
+                    file.text_with(host, &desired, /* hash_names */ false)?,
                 )?;
             }
             Ok(StateResult::new(applied_comment, file.replace(host, &desired, hash_names)?))

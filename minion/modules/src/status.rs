@@ -38,6 +38,7 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
 
     let mut usage = Map::new();
     for path in paths {
+        // Open the path through the resolver, which refuses unsafe symbolic links.
         let handle = Resolver::machine().handle(path.as_ref(), LastLink::Follow);
         match handle.and_then(|handle| Ok(rustix::fs::fstatvfs(handle)?)) {
             // Skip pseudo file systems, which have no blocks.
@@ -59,9 +60,9 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
 
 fn loadavg(_: &Context, _: &Args) -> FunctionResult {
     let text = read("/proc/loadavg")?;
-    let figures: Vec<f64> =
-        text.split_whitespace().take(3).filter_map(|figure| figure.parse().ok()).collect();
-    let [one, five, fifteen] = figures[..] else {
+    let loads: Vec<f64> =
+        text.split_whitespace().take(3).filter_map(|load| load.parse().ok()).collect();
+    let [one, five, fifteen] = loads[..] else {
         return Err(FunctionError::Failed(format!("/proc/loadavg holds {text:?}")));
     };
     Ok(json!({"1-min": one, "5-min": five, "15-min": fifteen}).into())
@@ -102,7 +103,7 @@ fn procs(_: &Context, _: &Args) -> FunctionResult {
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok()).collect();
     pids.sort_unstable();
 
-    let mut all = Map::new();
+    let mut processes = Map::new();
     for pid in pids {
         // Skip a process that has exited in the meantime.
         let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { continue };
@@ -120,10 +121,10 @@ fn procs(_: &Context, _: &Args) -> FunctionResult {
 
         let uid = field("Uid:").unwrap_or_default();
         let user = users.get(&uid).cloned().unwrap_or(uid);
-        all.insert(pid.to_string(), json!({"cmd": command, "user": user}));
+        processes.insert(pid.to_string(), json!({"cmd": command, "user": user}));
     }
 
-    Ok(Value::Object(all).into())
+    Ok(Value::Object(processes).into())
 }
 
 fn uptime(_: &Context, _: &Args) -> FunctionResult {

@@ -108,6 +108,7 @@ fn running(host: &Host, args: &Args) -> CheckResult {
     };
 
     CheckOutcome::known_change(&subject, verb, json!({&service.name: verb}), move |host| {
+        // `supervisorctl update` loads the group's new or changed configuration.
         if states.is_empty() || is_outdated {
             service.control(host, "update", service.group())?;
         }

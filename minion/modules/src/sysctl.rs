@@ -118,16 +118,17 @@ fn swap_separators(name: &str) -> String {
 
 /// Checks `sysctl.present`: both the running kernel and the configuration file have the value.
 fn present(host: &Host, args: &Args) -> CheckResult {
+    // Only check that `value` is given. `Setting::read` parses it.
     args.required_text("value")?;
     let setting = Setting::read(args)?;
     let default =
         if host.has_systemd() { "/etc/sysctl.d/99-salt.conf" } else { "/etc/sysctl.conf" };
     let config = PathBuf::from(args.non_empty_line("config")?.unwrap_or(default.into()));
-    let old = host.read_config(&config)?;
-    let new = setting.persisted_in(&old);
+    let old_config = host.read_config(&config)?;
+    let new_config = setting.persisted_in(&old_config);
     let is_live = setting.current(host).is_ok_and(|value| setting.has_value(&value));
     let Setting { name, value, .. } = &setting;
-    if is_live && new.lines().eq(old.lines()) {
+    if is_live && new_config.lines().eq(old_config.lines()) {
         return CheckOutcome::in_sync(format!("Sysctl value {name} = {value} is already set"));
     }
 
@@ -142,7 +143,7 @@ fn present(host: &Host, args: &Args) -> CheckResult {
         if let Some(dir) = config.parent() {
             host.create_dirs(dir)?;
         }
-        host.write(config, new, 0o644)?;
+        host.write(config, new_config, 0o644)?;
         if !is_live {
             setting.assign(host)?;
         }

@@ -95,7 +95,8 @@ fn system(host: &Host, args: &Args) -> CheckResult {
                 set_zone(host, &name)?;
             }
             if sets_clock {
-                set_clock_local(host, false)?;
+                let is_local = false;
+                set_clock_local(host, is_local)?;
             }
             Ok(StateResult::new(applied_comments.join(", "), changes))
         },

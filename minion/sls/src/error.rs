@@ -51,13 +51,14 @@ pub enum ErrorKind {
     InvalidTarget,
     /// The tree uses a feature that only stock Salt has.
     NeedsBridge(Feature),
-    /// A function failed or was not run during an offline rendering. A real run might succeed.
+    /// A function failed or was not run during a rendering without a real minion, such as a check
+    /// of the tree. A real run might succeed.
     Offline,
     /// Any other error. The message may quote any value.
     Other,
 }
 
-/// A feature that is not built in, and that stock Salt provides through the bridge.
+/// A feature that is not built in, and that stock Salt provides if `salt_bridge` is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// An execution function that a template calls. The message quotes its name.

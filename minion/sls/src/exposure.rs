@@ -41,7 +41,8 @@ impl fmt::Display for Exposure {
 }
 
 /// Returns every line in the renderer's pillar tree at which a forgeable grain decides which
-/// minions get pillar data.
+/// minions get pillar data. A minion reports its own grains, so it could lie about one to get the
+/// data of others.
 ///
 /// Fails if the SLS files of an environment cannot be listed. Files that cannot be read, and top
 /// files that do not render, are skipped.
@@ -70,7 +71,8 @@ pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
             }
 
             // In a top file or a file with encrypted values, every use of a grain counts. In other
-            // files, only the lines that list includes count.
+            // files, only the lines that list includes count. The last argument of
+            // `find_in_template` tells the report what the grain selects.
             match file {
                 Ok(Some((path, source))) if path == TOP_FILE => {
                     exposures.extend(find_in_template(&path, &source, "which SLS"))
@@ -104,9 +106,9 @@ fn find_in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Expos
         key.is_some_and(|key| keys.contains(&key.into()))
     };
     let lines: Vec<&str> = source.lines().collect();
-    let mut found = find_in_template(path, source, "which path of ext_pillar");
-    found.retain(|exposure| sets_key(lines[exposure.location.line - 1]));
-    found
+    let mut exposures = find_in_template(path, source, "which path of ext_pillar");
+    exposures.retain(|exposure| sets_key(lines[exposure.location.line - 1]));
+    exposures
 }
 
 /// Adds to `exposures` each target of a top file that depends on a forgeable grain, including
@@ -117,7 +119,7 @@ fn find_in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Expos
 fn find_in_targets(
     renderer: &Renderer,
     targets: &Value,
-    place: &dyn Fn(&str) -> SourceLocation,
+    locate: &dyn Fn(&str) -> SourceLocation,
     exposures: &mut Vec<Exposure>,
 ) {
     for (target, entries) in pairs(targets) {
@@ -127,9 +129,9 @@ fn find_in_targets(
             .map_or_else(|| "compound".into(), |kind| python_str(&kind));
         if uses_forgeable_grain(renderer, &kind, &target, 0) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
-            exposures.push(Exposure { location: place(&target), target, sls });
+            exposures.push(Exposure { location: locate(&target), target, sls });
         } else if let Some(inner) = top::target_option(&entries, "subfilter") {
-            find_in_targets(renderer, &inner, &|_| place(&target), exposures);
+            find_in_targets(renderer, &inner, &|_| locate(&target), exposures);
         }
     }
 }

@@ -20,9 +20,10 @@ use std::str::SplitWhitespace;
 /// node group may name itself.
 const DEPTH_MAX: usize = 32;
 
-/// The cost of visiting one value, in steps of the matching budget.
+/// The cost of visiting one value, counted against the limit on the work for matching one target.
 const VALUE_STEPS: u64 = 16;
-/// The cost of compiling a regular expression, in steps of the matching budget.
+/// The cost of compiling a regular expression, counted against the limit on the work for matching
+/// one target.
 const COMPILE_STEPS: u64 = 5_000;
 
 /// The backtracking limits for the first and the second attempt to match a regular expression.
@@ -31,8 +32,8 @@ const COMPILE_STEPS: u64 = 5_000;
 /// limit.
 const BACKTRACK_LIMITS: [usize; 2] = [1_000, 1_000_000];
 
-/// A function that returns whether a pattern (first argument) matches a text (second argument), and
-/// charges the work to the budget.
+/// A function that returns whether a pattern (first argument) matches a text (second argument). It
+/// charges its work to the `Budget`, and fails if that runs out.
 type CompareFn = fn(&str, &str, &mut Budget) -> Result<bool, String>;
 
 /// The letters that prefix a word of a compound target, as in `G@os:Debian`, each with the name of
@@ -74,8 +75,11 @@ impl Matcher<'_> {
         self.matches_at_depth(kind, target, delimiter, 0, &mut Budget::full())
     }
 
-    /// Returns whether `target`, read by Salt's matcher `kind`, matches this minion. `depth` is the
-    /// current nesting of brackets and node groups.
+    /// Returns whether `target`, read by Salt's matcher `kind`, matches this minion.
+    ///
+    /// `delimiter` separates the parts of a grain or pillar key. `depth` is the current nesting of
+    /// brackets and node groups, and `budget` limits the work. Fails if the target is malformed or
+    /// too expensive.
     fn matches_at_depth(
         &self,
         kind: &str,
@@ -92,6 +96,8 @@ impl Matcher<'_> {
 
         Ok(match kind {
             "glob" => glob_matches(target, &self.id, budget)?,
+            // The outer error means that matching was too expensive, and the inner one that the
+            // pattern does not compile.
             "pcre" => regex_matches_start(target, &self.id, budget)??,
             "list" => target.split(',').any(|id| id == self.id),
             "grain" => data_matches(self.grains, target, delimiter, glob_matches, budget)?,
@@ -192,6 +198,7 @@ impl Matcher<'_> {
                     .filter(|(prefix, _)| prefix.len() <= 2)
                     .unwrap_or_default();
 
+                // Find the matcher by its letter. The rest of the prefix is the delimiter.
                 match COMPOUND_PREFIXES
                     .iter()
                     .find_map(|(letter, kind)| Some((kind, prefix.strip_prefix(*letter)?)))
@@ -264,7 +271,8 @@ fn regex_matches_start(
 }
 
 /// Returns whether a target of the form `path:pattern` matches the grains or pillar in `data`,
-/// ignoring case.
+/// ignoring case. `compare` matches the pattern against one value. Fails if the work exceeds
+/// `budget`.
 ///
 /// Both the path and the pattern may contain the delimiter, so the target is split at each
 /// delimiter in turn.

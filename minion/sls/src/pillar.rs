@@ -77,8 +77,8 @@ impl MergedPillar {
 
     /// Records that all files of this pillar were reached through the include or target at
     /// `location`.
-    fn reached_from(mut self, place: &SourceLocation) -> Self {
-        self.sources.iter_mut().for_each(|source| source.via.push(place.clone()));
+    fn reached_from(mut self, location: &SourceLocation) -> Self {
+        self.sources.iter_mut().for_each(|source| source.via.push(location.clone()));
         self
     }
 }
@@ -88,7 +88,8 @@ impl MergedPillar {
 /// The renderer's own pillar is the one given on the command line. Templates can read it, and it is
 /// merged over the result.
 ///
-/// Fails in the same cases as [`gather`].
+/// Fails if `only` is not a known environment, if the merging strategy is unsupported, or if a file
+/// is missing or does not render.
 pub fn render(renderer: &Renderer, only: Option<&str>) -> Result<Value, Error> {
     let merge_lists = renderer.option("pillar_merge_lists").is_true();
     Ok(merge_in_place(&gather(renderer, only)?.data, renderer.pillar(), merge_lists))
@@ -246,7 +247,7 @@ impl PillarLoader<'_> {
         // Merge the included files. An include is either a name or a map `{name: options}`.
         document.check_includes()?;
         let mut data = MergedPillar::empty();
-        let place = document.locate(&["include"]);
+        let location = document.locate(&["include"]);
         for include in document.list("include")?.iter().flat_map(items) {
             let (sls, options) =
                 pairs(&include).into_iter().next().unwrap_or((include, Value::UNDEFINED));
@@ -254,7 +255,7 @@ impl PillarLoader<'_> {
                 .unwrap_or_else(|| python_str(&sls));
             let include = SlsSelection {
                 sls,
-                location: place.clone(),
+                location: location.clone(),
                 ignore_missing: false,
                 ..selection.clone()
             };
@@ -264,7 +265,7 @@ impl PillarLoader<'_> {
             if let Some(name) =
                 RESERVED_VARIABLES.into_iter().find(|name| get(&include_defaults, *name).is_some())
             {
-                return Err(place.error(format!(
+                return Err(location.error(format!(
                     "the defaults of an include cannot set '{name}': choose another name"
                 )));
             }
@@ -282,7 +283,7 @@ impl PillarLoader<'_> {
                 }
             }
 
-            data.add(included.reached_from(&place), self.strategy);
+            data.add(included.reached_from(&location), self.strategy);
         }
 
         if data.sources.is_empty() {
@@ -291,6 +292,9 @@ impl PillarLoader<'_> {
 
         // The including file takes precedence over its includes, unless an option reverses that.
         let includes_win = self.renderer.option("pillar_includes_override_sls").is_true();
+
+        // Merge `over` into `under`, which changes in place. The file's own data is cached, so it
+        // is copied first.
         let (mut under, over) = if includes_win {
             (MergedPillar { data: deep_copy(&own.data), ..own }, data)
         } else {

@@ -75,11 +75,14 @@ pub(crate) fn select_pillar(
         Ok(documents)
     };
 
-    // As in Salt, `pillarenv` selects the top file of its own environment.
+    // As in Salt, `pillarenv` selects the top file of its own environment. With the option
+    // `PILLARENV_NARROWS`, it may instead only narrow what the minion would get anyway.
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        return match_targets(renderer, merge_tops(vec![only.into()], false, checked_documents)?);
+        let base_defines_others = false;
+        let merged = merge_tops(vec![only.into()], base_defines_others, checked_documents)?;
+        return match_targets(renderer, merged);
     }
 
     // Otherwise merge the top files as if no environment had been requested, and narrow the result
@@ -89,7 +92,8 @@ pub(crate) fn select_pillar(
     let mut environments = renderer.tree().environments();
     environments
         .retain(|name| is_merged(name) && only.is_none_or(|only| name == only || name == BASE));
-    let mut merged = merge_tops(environments, true, checked_documents)?;
+    let base_defines_others = true;
+    let mut merged = merge_tops(environments, base_defines_others, checked_documents)?;
 
     if let Some(only) = only {
         merged.retain(|name, _| name == only);
@@ -108,6 +112,7 @@ pub(crate) fn select_pillar(
 }
 
 /// Merges the top files of `environments`, and returns the targets of each environment.
+/// `documents_of` renders one environment's top file and its includes.
 ///
 /// If `base_defines_others` is set, the top file of `base` may define targets for other
 /// environments, whose own top files are then skipped.
@@ -125,7 +130,8 @@ fn merge_tops(
         }
 
         for document in documents_of(&top_environment)? {
-            // Each top-level key except `include` names an environment.
+            // Each top-level key except `include` names an environment. A top file may only define
+            // its own environment, unless it belongs to `base` and `base_defines_others` is set.
             for (environment, targets) in document.entries()? {
                 let environment = python_str(&environment);
                 if environment == "include"
@@ -164,13 +170,13 @@ fn match_targets(
         for (target, (location, entries)) in targets {
             let order =
                 target_option(&entries, "order").and_then(|order| order.as_i64()).unwrap_or(0);
-            let template = SlsSelection {
+            let defaults = SlsSelection {
                 environment: environment.clone(),
                 location,
                 order,
                 ..SlsSelection::default()
             };
-            selected.extend(select_for_target(renderer, &target, &entries, &template)?);
+            selected.extend(select_for_target(renderer, &target, &entries, &defaults)?);
         }
     }
     Ok(selected)
@@ -209,20 +215,20 @@ pub(crate) fn target_option(entries: &[Value], name: &str) -> Option<Value> {
 }
 
 /// Returns the SLS files that `entries` lists if `target` matches the renderer's minion, and
-/// nothing otherwise.
+/// nothing otherwise. `entries` is the list under that target in a top file.
 ///
-/// `template` supplies the environment, location and order of each result.
+/// `defaults` supplies the environment, location and order of each result.
 fn select_for_target(
     renderer: &Renderer,
     target: &str,
     entries: &[Value],
-    template: &SlsSelection,
+    defaults: &SlsSelection,
 ) -> Result<Vec<SlsSelection>, Error> {
     let kind =
         target_option(entries, "match").map_or_else(|| "compound".into(), |kind| python_str(&kind));
     let matches = renderer.matcher().matches(&kind, target, ":").map_err(|reason| {
         let message = format!("the target '{target}' is wrong: {reason}");
-        Error::new(ErrorKind::InvalidTarget, message).at(&template.location)
+        Error::new(ErrorKind::InvalidTarget, message).at(&defaults.location)
     })?;
     if !matches {
         return Ok(Vec::new());
@@ -233,7 +239,7 @@ fn select_for_target(
     let mut selected = Vec::new();
     for entry in entries {
         if let Some(sls) = entry.as_str() {
-            selected.push(SlsSelection { sls: sls.into(), ignore_missing, ..template.clone() });
+            selected.push(SlsSelection { sls: sls.into(), ignore_missing, ..defaults.clone() });
         }
 
         // An entry that is a map holds nested targets, or has the form `environment: sls`.
@@ -244,14 +250,14 @@ fn select_for_target(
                         renderer,
                         &python_str(&target),
                         &items(&entries),
-                        template,
+                        defaults,
                     )?);
                 }
             } else if renderer.tree().environments().contains(&python_str(&key)) {
                 selected.push(SlsSelection {
                     environment: python_str(&key),
                     sls: python_str(&value),
-                    ..template.clone()
+                    ..defaults.clone()
                 });
             }
         }

@@ -66,8 +66,8 @@ impl dyn Tree {
     /// the pattern itself, so that the caller reports it as a missing SLS.
     pub(crate) fn expand(&self, environment: &str, pattern: &str) -> io::Result<Vec<String>> {
         let all = if is_glob(pattern) { self.sls_names(environment)? } else { BTreeSet::new() };
-        let found: Vec<String> = all.into_iter().filter(|name| fnmatch(pattern, name)).collect();
-        Ok(if found.is_empty() { vec![pattern.into()] } else { found })
+        let matching: Vec<String> = all.into_iter().filter(|name| fnmatch(pattern, name)).collect();
+        Ok(if matching.is_empty() { vec![pattern.into()] } else { matching })
     }
 }
 

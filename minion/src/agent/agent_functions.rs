@@ -293,20 +293,20 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
 }
 
 /// Describes a running job in the format of Salt's `saltutil.running`.
-fn describe(work: &JobSpec) -> Value {
-    let mut arguments = work.arguments.clone();
-    if !work.keywords.is_empty() {
-        arguments.push(Value::Object(work.keywords.clone()));
+fn describe(spec: &JobSpec) -> Value {
+    let mut arguments = spec.arguments.clone();
+    if !spec.keywords.is_empty() {
+        arguments.push(Value::Object(spec.keywords.clone()));
     }
 
     json!({
-        "jid": work.jid,
-        "fun": work.function,
+        "jid": spec.jid,
+        "fun": spec.function,
         "arg": arguments,
-        "pid": work.pid,
-        "tgt": work.target.expression,
-        "tgt_type": work.target.kind.as_str(),
-        "user": work.user,
+        "pid": spec.pid,
+        "tgt": spec.target.expression,
+        "tgt_type": spec.target.kind.as_str(),
+        "user": spec.user,
     })
 }
 
@@ -322,17 +322,20 @@ async fn running(loop_handle: &LoopHandle) -> FunctionResult {
 async fn find_job(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
     let wanted_jid = jid(args)?;
     let jobs = loop_handle.request(LoopRequest::Running).await?;
-    let found = jobs.iter().find(|work| work.jid == wanted_jid);
+    let found = jobs.iter().find(|spec| spec.jid == wanted_jid);
     Ok(found.map_or_else(|| json!({}), describe).into())
 }
 
 async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> FunctionResult {
-    let wanted = call.killed_job().unwrap_or_default();
-    let wanted: JobId = wanted.parse().map_err(|error| ArgumentError(format!("{error}")))?;
-    match loop_handle.request(|reply| LoopRequest::Kill(wanted, reply)).await? {
-        Ok(Some(pid)) => Ok(json!(format!("Signal 15 sent to job {wanted} at pid {pid}")).into()),
-        Ok(None) => Ok(json!(format!("Job {wanted} does not run here")).into()),
-        Err(failed) => Err(FunctionError::Failed(failed)),
+    let target_jid = call.killed_job().unwrap_or_default();
+    let target_jid: JobId =
+        target_jid.parse().map_err(|error| ArgumentError(format!("{error}")))?;
+    match loop_handle.request(|reply| LoopRequest::Kill(target_jid, reply)).await? {
+        Ok(Some(pid)) => {
+            Ok(json!(format!("Signal 15 sent to job {target_jid} at pid {pid}")).into())
+        }
+        Ok(None) => Ok(json!(format!("Job {target_jid} does not run here")).into()),
+        Err(reason) => Err(FunctionError::Failed(reason)),
     }
 }
 
@@ -373,11 +376,11 @@ mod tests {
     #[tokio::test]
     async fn the_agent_implements_exactly_the_functions_that_the_catalog_assigns_to_it() {
         // The agent's loop is gone, so each function returns at once and has no effect.
-        let (asks, receiver) = tokio::sync::mpsc::channel(1);
+        let (sender, receiver) = tokio::sync::mpsc::channel(1);
         drop(receiver);
         let executor = InProcess::new(Arc::new(SystemDisk), "unused".into(), Map::new());
         let loop_handle = LoopHandle {
-            requests: asks,
+            requests: sender,
             executor: Arc::new(executor),
             mine_functions: Arc::default(),
         };
@@ -396,6 +399,7 @@ mod tests {
 
             let result = dispatch(name, &loop_handle, &context, &call, &Args::default()).await;
 
+            // `dispatch` fails with exactly this message for a function that it does not implement.
             let missing =
                 format!("{name} is in the table of functions, but nothing carries it out");
             let is_implemented = result != Err(FunctionError::Failed(missing));

@@ -36,12 +36,12 @@ const RELAYED_CALLS_MAX: usize = 4;
 /// The maximum number of jobs in one call that reports accepted jobs to the master.
 const ACCEPT_JOBS_MAX: usize = 1_000;
 
-/// The maximum number of claims for batch slots in flight. Each response contains a job, so this
-/// bounds the data that a master queues for the session.
+/// The maximum number of requests in flight for permission to start a batched job. Each response
+/// contains a job, so this bounds the data that a master queues for the session.
 const CLAIM_CALLS_MAX: usize = 4;
 
-/// The pause before the minion claims a batch slot again, after a response that it could not act
-/// on. Each claim costs an entry in the Raft log.
+/// The pause before the minion asks again for permission to start a batched job, after a response
+/// that it could not act on. Each request costs an entry in the Raft log.
 const CLAIM_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The upper limit of the random backoff after the master refuses a call.
@@ -64,13 +64,13 @@ const REFUSALS_MIN: u32 = 3;
 enum CallPurpose {
     /// A report that the minion has accepted these jobs.
     Accept(Vec<JobId>),
-    /// A claim for a slot in this batched job.
+    /// A request for permission to start this batched job now.
     Claim(JobId),
     /// A delivery of job returns, and the flow-control allowance that it was charged to.
     Return(ReturnsInFlight, CreditCharge),
     /// A report of the grains that have this digest.
     Facts([u8; 32]),
-    /// A report of mine values, identified by function name and stamp.
+    /// A report of mine values, identified by function name and sequence stamp.
     Mine(Vec<(String, MineStamp)>),
     /// A call that the agent relays for a running function.
     Relayed(RelayedCall),
@@ -95,7 +95,7 @@ pub(super) struct Calls {
     pub(super) relayed: RelayQueue,
     /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
-    /// The earliest time at which batch slots may be claimed again.
+    /// The earliest time at which the minion may ask again for permission to start batched jobs.
     claims_not_before: Duration,
     /// The number of consecutive calls that the master has refused.
     refusals: u32,
@@ -122,12 +122,12 @@ impl Calls {
             .min()
     }
 
-    /// Discards the in-flight claim for a slot of the batched job `jid`, if there is one. Its
-    /// response is then ignored, and the slot is claimed again.
+    /// Discards the in-flight claim (request for permission to start) of the batched job `jid`, if
+    /// there is one. Its response is then ignored, and the claim is sent again.
     ///
-    /// This is needed when the job is killed. The kill arrives over the fan-out and can overtake
-    /// the slot's confirmation on the session. That confirmation would start the job after the kill
-    /// had found nothing to stop. The response to a new claim takes the kill into account.
+    /// This is needed when the job is killed. The kill arrives as a broadcast and can overtake the
+    /// confirmation on the session. That confirmation would start the job after the kill had found
+    /// nothing to stop. The response to a new claim takes the kill into account.
     pub(super) fn abandon_claim(&mut self, jid: JobId) {
         self.in_flight.retain(
             |_, call| !matches!(call.purpose, CallPurpose::Claim(claimed) if claimed == jid),
@@ -172,8 +172,8 @@ impl AgentCore {
     /// while attached to a trusted master.
     ///
     /// Large returns and the calls of running functions are held back until the minion has
-    /// `subscribed` to the master's fan-out. On a slow link, they would fill the queue and make the
-    /// subscription's handshake time out.
+    /// `subscribed` to the master's broadcasts. On a slow link, they would fill the queue and make
+    /// the subscription's handshake time out.
     pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
         let Some(KeyStatus::Accepted { ordinal }) = self.key_status else { return messages };
@@ -193,6 +193,7 @@ impl AgentCore {
             ));
         }
 
+        // Ask for permission to start batched jobs, and report the grains if they have changed.
         self.next_claims(&mut messages, now);
         if let Some((grains, digest)) = self.facts.next_call(ordinal) {
             messages.push(self.begin_call(Call::Facts(grains), CallPurpose::Facts(digest), now));
@@ -213,6 +214,7 @@ impl AgentCore {
             ));
         }
 
+        // Pass on the calls that running functions make to the master.
         while subscribed && let Some(relayed) = self.calls.next_relayed() {
             messages.push(self.begin_call(
                 relayed.call.clone(),
@@ -224,8 +226,8 @@ impl AgentCore {
         messages
     }
 
-    /// Adds calls to `messages` that claim slots for the oldest batched jobs that have no claim in
-    /// flight.
+    /// Adds calls to `messages` that ask for permission to start the oldest batched jobs, except
+    /// those with such a call already in flight.
     fn next_claims(&mut self, messages: &mut Vec<ToMaster>, now: Duration) {
         if self.to_claim.is_empty() || now < self.calls.claims_not_before {
             return;
@@ -246,7 +248,8 @@ impl AgentCore {
         }
     }
 
-    /// Starts or abandons the batched job `jid`, according to the masters' verdict on its slot.
+    /// Starts or abandons the batched job `jid`, according to the masters' verdict on whether this
+    /// minion may run it now.
     fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) {
         fault_point!("job.accept.after");
         if *verdict == SlotVerdict::Denied {
@@ -270,8 +273,11 @@ impl AgentCore {
         self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_RETRY_PAUSE;
     }
 
-    /// Adds calls with job returns to `messages`, as far as flow control allows. If some returns do
-    /// not fit, requests more credit from the master.
+    /// Adds calls with job returns to `messages`, as far as the credit allows. The credit is the
+    /// number of bytes that the master permits this minion to send.
+    ///
+    /// If some returns do not fit and the minion has `subscribed` to the master's broadcasts, asks
+    /// the master for more credit.
     fn next_returns(&mut self, messages: &mut Vec<ToMaster>, subscribed: bool, now: Duration) {
         while self.calls.count_in_flight(|purpose| matches!(purpose, CallPurpose::Return(..)))
             < RETURN_CALLS_MAX
@@ -288,6 +294,8 @@ impl AgentCore {
                 })
             };
 
+            // `parts` is the payload of the next call, and `flight` records what is in it until the
+            // master replies.
             let Some((parts, flight)) =
                 delivery.next_call(self.calls.credit.available_bytes(), load)
             else {
@@ -327,8 +335,8 @@ impl AgentCore {
         (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
     }
 
-    /// Records that the master has granted access to its fan-out. A master that has sent no credit
-    /// for returns by then does not use flow control.
+    /// Records that the master has granted access to its broadcasts. A master that has not
+    /// announced flow control for returns by then does not use it.
     pub(super) fn handle_grant(&mut self) {
         self.calls.credit.handle_grant();
     }
@@ -450,14 +458,18 @@ impl AgentCore {
         };
 
         match result {
-            Ok(answer) => {
+            Ok(response) => {
                 self.calls.refusals = 0;
                 self.calls.refusal_period = None;
-                self.handle_answer(purpose, answer);
+                self.handle_answer(purpose, response);
             }
+
+            // The master has rejected this call permanently.
             Err(CallError::Invalid(reason)) => {
                 self.calls.refusal_period = None;
                 self.handle_invalid(purpose, &reason);
+
+                // These refusals are temporary. Queue the payload again, and wait before the next call.
             }
             Err(refusal @ (CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted)) => {
                 tracing::debug!(%refusal, "a call was refused");
@@ -473,20 +485,27 @@ impl AgentCore {
 
     /// Applies the master's successful response to a call. If the response has the wrong type,
     /// queues the call's payload again.
-    fn handle_answer(&mut self, purpose: CallPurpose, answer: CallResponse) {
-        match (purpose, answer) {
+    fn handle_answer(&mut self, purpose: CallPurpose, response: CallResponse) {
+        match (purpose, response) {
             (CallPurpose::Accept(jids), CallResponse::Done) => {
                 self.to_accept.retain(|jid| !jids.contains(jid));
                 fault_point!("job.accept.after");
             }
+
+            // The minion asked for permission to start a batched job.
             (CallPurpose::Claim(jid), CallResponse::Slot(verdict)) => {
                 self.handle_slot(jid, &verdict)
             }
+
+            // The master has recorded job returns. Free the bytes that they took from the
+            // flow-control credit, and clean up the jobs that are now completely delivered.
             (CallPurpose::Return(flight, charge), CallResponse::Recorded(verdicts)) => {
                 self.calls.credit.release(charge);
                 let settled = self.delivery.handle_recorded(&flight, &verdicts);
                 self.settle(settled);
             }
+
+            // The minion's grains are committed.
             (CallPurpose::Facts(digest), CallResponse::Done) => {
                 if let Some(KeyStatus::Accepted { ordinal }) = self.key_status {
                     self.facts.handle_committed(ordinal, digest);
@@ -496,7 +515,9 @@ impl AgentCore {
                 }
             }
             (CallPurpose::Mine(stamps), CallResponse::Done) => self.mine.handle_committed(&stamps),
-            (CallPurpose::Relayed(relayed), answer) => relayed.answer(Ok(answer)),
+            // A running function made this call and waits for the response.
+            (CallPurpose::Relayed(relayed), response) => relayed.answer(Ok(response)),
+            // The response does not fit the type of the call.
             (purpose, _) => {
                 tracing::error!("the master gave an answer to another question");
                 self.handle_unanswered(purpose);

@@ -71,7 +71,7 @@ pub(super) struct Connection {
     pub(super) ca: PublicKey,
     /// The last status report that the agent sent to this master.
     pub(super) reported: AgentReport,
-    /// The tracker of the master's signs of life.
+    /// The tracker of pings and keepalives, which decides whether the master is still alive.
     pub(super) vitals: Vitals,
     /// The deadline by which the master must prove that it is in the master list. `None` once it
     /// has done so.
@@ -83,11 +83,12 @@ pub(super) struct Connection {
     /// The channel on which the sending task reports why the session broke.
     send_error: oneshot::Receiver<String>,
     fanout: FanoutState,
-    /// The attempts to subscribe, until one succeeds.
+    /// The retry state for subscribing to the master's broadcasts, until an attempt succeeds.
     subscription: Option<Subscription>,
     /// Whether the master has confirmed that it sends its broadcasts through the session.
     session_delivery: bool,
-    /// The fan-out keys that arrived while the subscription was still being opened.
+    /// The decryption keys for broadcasts that arrived while the subscription was still being
+    /// opened.
     pending_keys: Vec<FanoutKey>,
     _writer: DropGuard,
 }
@@ -97,12 +98,12 @@ impl Connection {
     pub(super) fn new(
         session: Session,
         address: Address,
-        patience: LivenessTimeouts,
+        timeouts: LivenessTimeouts,
         now: Duration,
         tasks: &TaskTracker,
     ) -> Self {
         let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-        let (error_sender, broken) = oneshot::channel();
+        let (error_sender, error_receiver) = oneshot::channel();
         let token = CancellationToken::new();
         tasks.spawn(send_queued_messages(session.sender, queue, error_sender, token.clone()));
 
@@ -110,13 +111,13 @@ impl Connection {
             address,
             certificate: session.certificate,
             ca: session.ca,
-            vitals: Vitals::new(patience, now),
+            vitals: Vitals::new(timeouts, now),
             reported: AgentReport::default(),
             admit_by: None,
             held: Vec::new(),
             receiver: session.receiver,
             outgoing,
-            send_error: broken,
+            send_error: error_receiver,
             fanout: FanoutState::None,
             subscription: None,
             session_delivery: false,
@@ -156,8 +157,8 @@ impl Connection {
         }
     }
 
-    /// Starts subscribing to the master's fan-out with the access in `grant`. Replaces any earlier
-    /// subscription.
+    /// Starts subscribing to the master's broadcasts with the address and keys in `grant`. The
+    /// minion's `publish_port` setting may override the address. Replaces any earlier subscription.
     pub(super) fn subscribe(
         &mut self,
         mut grant: FanoutGrant,
@@ -172,8 +173,8 @@ impl Connection {
         self.subscription = Some(subscription);
     }
 
-    /// Returns the reason why the master's fan-out is unreachable, or `None` if no attempt to
-    /// subscribe is failing.
+    /// Returns the reason why the master's broadcast socket (its fan-out) is unreachable, or `None`
+    /// if no attempt to subscribe is failing.
     fn fanout_error(&self) -> Option<&str> {
         self.subscription.as_ref()?.error()
     }
@@ -224,7 +225,7 @@ impl Connection {
         }
     }
 
-    /// Returns the counts of frames that the current fan-out subscription has rejected.
+    /// Returns the counts of broadcast messages that the current subscription has rejected.
     pub(super) fn frames_refused(&self) -> RefusedFrames {
         match &self.fanout {
             FanoutState::Open(subscriber) => subscriber.refused(),
@@ -232,7 +233,7 @@ impl Connection {
         }
     }
 
-    /// Returns whether more of a long frame has arrived on the fan-out since this was last called.
+    /// Returns whether more of a long broadcast has arrived since this was last called.
     pub(super) fn poll_fanout_progress(&mut self) -> bool {
         match &mut self.fanout {
             FanoutState::Open(subscriber) => subscriber.poll_progress(),
@@ -253,8 +254,9 @@ impl Connection {
         }
     }
 
-    /// Waits for activity on the session or the fan-out. Returns `None` after a failed attempt to
-    /// subscribe, which the connection handles by itself. Cancel safe.
+    /// Waits for activity on the session or on the fan-out, which is the master's channel for
+    /// broadcasts. Returns `None` after a failed attempt to subscribe, which the connection handles
+    /// by itself. Cancel safe.
     async fn step(&mut self) -> Option<ConnectionEvent> {
         /// The result of waiting on the fan-out.
         enum FanoutActivity<B> {

@@ -47,8 +47,8 @@ use tokio_util::sync::CancellationToken;
 /// The file in the data directory that records which masters answered at which address.
 const ROUTES_FILE: &str = "routes";
 
-/// The interval for polling adopted jobs, whose supervisors were started by an earlier agent
-/// process. This agent gets no notification when they end.
+/// The interval for polling jobs whose processes were started by an earlier agent process. This
+/// agent gets no notification when they end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
 
 /// The minimum time between two checks of the data directory while no job arrives. The loop does
@@ -111,7 +111,8 @@ pub(super) struct AgentCore {
     pub(super) frames_refused: RefusedFrameTotals,
     /// The accepted jobs whose acceptance the masters may not have committed yet.
     pub(super) to_accept: BTreeSet<JobId>,
-    /// The batched jobs that are waiting for the masters to confirm or deny their slots.
+    /// The batched jobs that are waiting for the masters to allow or deny their start on this
+    /// minion.
     pub(super) to_claim: BTreeSet<JobId>,
     pub(super) candidates: Candidates,
     pub(super) calls: Calls,
@@ -162,7 +163,7 @@ impl AgentCore {
 
         let dir = MinionDataDir::open(io.disk.clone(), &config.data_dir)?;
         let identity = dir.identity(io.entropy.as_ref())?;
-        let (mut birth_record, is_new_dir) =
+        let (mut incarnation_record, is_new_dir) =
             dir.load_or_create_incarnation(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
 
@@ -176,17 +177,23 @@ impl AgentCore {
             }
         }
 
+        // The rules decide what to do with each offered job. The ledger is their record of known
+        // jobs, which the journal persists.
         let mut rules = Rules::new(trust, ledger);
         rules.salt = config.states.salt.clone();
 
-        // Without a complete journal, the minion cannot tell which jobs have already run. Become a
-        // new incarnation, and refuse all older jobs.
+        // Without a complete journal, the minion cannot tell which jobs have already run. Choose a
+        // new incarnation (the number that identifies this data directory's history), and refuse
+        // all older jobs.
         if health == JournalHealth::Damaged || (health == JournalHealth::New && !is_new_dir) {
             tracing::error!(
                 "the journal is damaged or gone; jobs opened before the next keepalive are not run"
             );
-            birth_record =
-                dir.create_incarnation(Some(birth_record), io.clock.as_ref(), io.entropy.as_ref())?;
+            incarnation_record = dir.create_incarnation(
+                Some(incarnation_record),
+                io.clock.as_ref(),
+                io.entropy.as_ref(),
+            )?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
         }
@@ -207,22 +214,28 @@ impl AgentCore {
             }
         }
 
-        let (asks, request_receiver) = mpsc::channel(64);
+        let (request_sender, request_receiver) = mpsc::channel(64);
         let (ended, ended_receiver) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
         let now = io.clock.monotonic();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
-            mine: MineValues::open(dir.clone(), birth_record.incarnation)?,
+            mine: MineValues::open(dir.clone(), incarnation_record.incarnation)?,
             facts: GrainStore::open(
                 dir.clone(),
                 config.id.clone(),
                 config.grains.clone(),
                 executor.facts(),
             )?,
-            loop_handle: LoopHandle { requests: asks, executor: executor.clone(), mine_functions },
+            loop_handle: LoopHandle {
+                requests: request_sender,
+                executor: executor.clone(),
+                mine_functions,
+            },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
-            incarnation: birth_record.incarnation,
+            incarnation: incarnation_record.incarnation,
+            // The random number identifies this agent process, so that masters can notice two
+            // agents with the same key.
             report: AgentReport {
                 number: u64::from_be_bytes(draw(io.entropy.as_ref())),
                 ..AgentReport::default()
@@ -257,11 +270,12 @@ impl AgentCore {
         Ok((core, LoopReceivers { requests: request_receiver, ended: ended_receiver }))
     }
 
-    /// Resumes the work of an earlier agent process: queues its uncommitted outcomes, and adopts
-    /// its unfinished jobs and slot claims. An adopted job that is no longer running is reported as
-    /// interrupted.
+    /// Resumes the work of an earlier agent process: queues its uncommitted outcomes, and takes
+    /// over its unfinished jobs, including batched jobs that still wait for permission to start. A
+    /// job that is no longer running and has no outcome is reported as interrupted.
     fn recover(&mut self) -> Result<(), StartError> {
-        // Queue the stored outcomes, except committed ones that were not deleted in time.
+        // Queue the outcomes in the on-disk outbox for delivery. Delete those that the masters have
+        // already committed (`Settled`).
         for jid in self.outbox.jobs().collect::<Vec<_>>() {
             if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. })) {
                 self.outbox.remove(jid)?;
@@ -288,6 +302,7 @@ impl AgentCore {
             self.check_job(jid);
         }
 
+        // Ask again for permission to start the batched jobs that have no outcome.
         self.to_claim = self
             .rules
             .ledger()
@@ -330,6 +345,8 @@ impl AgentCore {
             return JobCapacity { refusal_reason: Some(text) };
         }
 
+        // The outbox holds the job outcomes that the masters have not committed yet. Find its size
+        // and the age of its oldest job.
         let config = &self.config;
         let outbox_bytes = self.outbox.bytes();
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
@@ -338,7 +355,7 @@ impl AgentCore {
         // Count the batched jobs that wait for a slot too, because they start without another
         // check.
         let running = self.running.len() + self.to_claim.len();
-        let refuse = if outbox_bytes >= config.outbox_bytes_max {
+        let reason = if outbox_bytes >= config.outbox_bytes_max {
             Some(format!(
                 "{outbox_bytes} bytes of results wait to be committed, outbox_bytes_max is {}",
                 config.outbox_bytes_max
@@ -358,14 +375,14 @@ impl AgentCore {
             None
         };
 
-        JobCapacity { refusal_reason: refuse }
+        JobCapacity { refusal_reason: reason }
     }
 
     /// Checks and repairs the data directory, and returns any remaining problem. Logs each change
     /// of the problem, and puts it in the status report for the masters.
     fn check_dir(&mut self) -> Option<DataDirProblem> {
-        let trouble = self.executor.check_dir();
-        let text = trouble.as_ref().map(|trouble| trouble.text.clone());
+        let problem = self.executor.check_dir();
+        let text = problem.as_ref().map(|problem| problem.text.clone());
         match &text {
             same if *same == self.report.trouble => {}
             Some(text) => tracing::error!("{}: {text}", self.config.id),
@@ -373,7 +390,7 @@ impl AgentCore {
         }
 
         self.report.trouble = text;
-        trouble
+        problem
     }
 
     /// Carries out the job rules' `actions`, in order. If a write to the journal fails, skips all
@@ -389,6 +406,8 @@ impl AgentCore {
                         return;
                     }
                 }
+
+                // Run the job in a supervisor, a separate process that outlives the agent.
                 Action::Start(job) => {
                     fault_point!("job.start.before");
                     self.start(&job);
@@ -399,10 +418,17 @@ impl AgentCore {
                     self.start_in_agent(&job);
                     fault_point!("job.start.after");
                 }
+
+                // A pure job has no side effects, so it runs in this process without a journal
+                // entry.
                 Action::RunPure(job) => self.run_pure(&job),
+                // Queue a report to the masters that the minion has accepted the job.
                 Action::Accept(jid) => drop(self.to_accept.insert(jid)),
+                // Queue a request for permission to start a batched job.
                 Action::Claim(jid) => drop(self.to_claim.insert(jid)),
+                // The job is in the journal but will not start. Store its outcome on disk.
                 Action::Conclude(jid, outcome) => self.store_outcome(jid, *outcome),
+                // The job was refused, and its outcome is held only in memory.
                 Action::SendOutcome(jid, outcome) => {
                     tracing::warn!(%jid, reason = %outcome.value, "refused a job");
                     self.deliver_from_memory(jid, &outcome);
@@ -436,7 +462,7 @@ impl AgentCore {
     /// Starts a journalled job in the executor. If that fails, stores the failure as the job's
     /// outcome.
     fn start(&mut self, job: &Job) {
-        let work = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
+        let job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
         let trace = job.trace.as_ref().map(|trace| trace.trace_id());
         tracing::info!(
             jid = %job.jid,
@@ -448,10 +474,11 @@ impl AgentCore {
 
         let context = self.context();
         let host = Some((context.grains.clone(), self.config.states.clone()));
-        match self.executor.start(JobSpec { host, ..work.clone() }, context, self.ended.clone()) {
+        match self.executor.start(JobSpec { host, ..job_spec.clone() }, context, self.ended.clone())
+        {
             Ok(()) => {
                 self.running
-                    .insert(job.jid, RunningJob { spec: Some(work), ..RunningJob::default() });
+                    .insert(job.jid, RunningJob { spec: Some(job_spec), ..RunningJob::default() });
             }
             Err(error) => {
                 let text = format!("the minion could not start a process for the job: {error}");
@@ -464,16 +491,19 @@ impl AgentCore {
     /// Starts a journalled job as a cancellable future in the agent's loop. This is for functions
     /// that need the agent's state.
     fn start_in_agent(&mut self, job: &Job) {
-        let mut work = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
-        work.pid = std::process::id();
+        let mut job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
+        job_spec.pid = std::process::id();
         let token = CancellationToken::new();
         let jid = job.jid;
-        let call = work.invocation();
+        let call = job_spec.invocation();
         let function = call.function.clone();
         let future =
             agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
-        let running =
-            RunningJob { spec: Some(work), token: Some(token.clone()), ..RunningJob::default() };
+        let running = RunningJob {
+            spec: Some(job_spec),
+            token: Some(token.clone()),
+            ..RunningJob::default()
+        };
         self.running.insert(jid, running);
 
         self.futures.push(
@@ -500,8 +530,8 @@ impl AgentCore {
         }
 
         let call = job.invocation();
-        let inside = catalog::runner_of(&call.function) == Some(Runner::Agent);
-        let outcome = if inside {
+        let runs_in_agent = catalog::runner_of(&call.function) == Some(Runner::Agent);
+        let outcome = if runs_in_agent {
             agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call)
                 .boxed()
         } else {
@@ -547,7 +577,8 @@ impl AgentCore {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }
 
-        // Check on the jobs whose end the agent would not be notified of.
+        // Check on the jobs whose end the agent would not be notified of, such as those that it
+        // adopted from an earlier agent process.
         if self.running.values().any(|running| running.needs_polling) && now >= self.next_job_poll {
             self.next_job_poll = now + ADOPTED_POLL;
             let adopted = self.running.iter().filter(|(_, running)| running.needs_polling);
@@ -589,7 +620,9 @@ impl AgentCore {
     /// Returns the running jobs whose function is in the `state` module.
     fn state_runs(&self) -> impl Iterator<Item = JobId> {
         let specs = self.running.values().filter_map(|running| running.spec.as_ref());
-        specs.filter(|work| catalog::is_in_state_module(&work.function)).map(|work| work.jid)
+        specs
+            .filter(|job_spec| catalog::is_in_state_module(&job_spec.function))
+            .map(|job_spec| job_spec.jid)
     }
 
     /// Returns the next time at which [`Self::poll`] has work to do, or `None` if nothing is

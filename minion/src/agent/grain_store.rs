@@ -32,10 +32,11 @@ pub(super) struct GrainStore {
     current: Arc<Map>,
     /// The digest of `current`.
     digest: [u8; 32],
-    /// The digest of the last committed grains, and the minion's ordinal at that time.
+    /// The digest of the last committed grains, and the number (ordinal) that the masters had
+    /// assigned to this minion at that time.
     reported: ReportedFacts,
-    /// Whether the masters have confirmed `reported` since this agent started and since the
-    /// cluster's generation last changed.
+    /// Whether the masters have confirmed the last committed grains since this agent started and
+    /// since the cluster was last restored or recovered.
     ///
     /// A cluster that was restored from a backup may hold older grains than it once confirmed.
     /// Reporting them again costs the masters only a comparison.
@@ -55,9 +56,9 @@ impl GrainStore {
         configured: Map,
         host: Map,
     ) -> Result<Self, DataDirError> {
-        let set = dir.grains()?;
+        let assigned = dir.grains()?;
         let reported = dir.reported_facts()?;
-        let current = Arc::new(grains::merge_layers(&id, &host, &configured, &set));
+        let current = Arc::new(grains::merge_layers(&id, &host, &configured, &assigned));
         let digest = grains::digest(&current);
 
         Ok(Self {
@@ -66,7 +67,7 @@ impl GrainStore {
             id,
             configured,
             host,
-            assigned: set,
+            assigned,
             current,
             digest,
             reported,
@@ -91,8 +92,8 @@ impl GrainStore {
         self.reported.digest
     }
 
-    /// Arranges for the grains to be reported again, because the cluster's generation has changed
-    /// and earlier reports may be lost.
+    /// Arranges for the grains to be reported again, because the cluster was restored or recovered
+    /// (which changes its generation) and earlier reports may be lost.
     pub(super) fn handle_generation(&mut self) {
         self.confirmed = false;
     }
@@ -167,8 +168,8 @@ impl GrainStore {
         Some(((*self.current).clone(), self.digest))
     }
 
-    /// Records that the masters have committed the grains with `digest`. Notifies the waiting
-    /// callers if these are still the current grains.
+    /// Records that the masters have committed the grains with `digest`, for the minion that they
+    /// number `ordinal`. Notifies the waiting callers if these are still the current grains.
     pub(super) fn handle_committed(&mut self, ordinal: Ordinal, digest: [u8; 32]) {
         self.in_flight = false;
         self.confirmed = true;

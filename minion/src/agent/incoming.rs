@@ -129,6 +129,7 @@ impl AgentCore {
         match message {
             // These messages are handled even if the master is not trusted yet.
             ToMinion::MasterList(signed) => self.handle_master_list(connection, &signed, now),
+            // The master offers proof that its master list is the newest.
             ToMinion::Newest(proof) => match self.freshness.handle_proof(&connection.ca, &proof) {
                 Ok(()) => self.admit(connection, now),
                 Err(error) => {
@@ -146,7 +147,10 @@ impl AgentCore {
                 }
                 ConnectionAction::Stay
             }
+
+            // The master is still receiving a long message from this minion.
             ToMinion::Receiving => ConnectionAction::Stay,
+            // Another agent process is using this minion's key.
             ToMinion::OtherAgent { number } => {
                 self.report.record_other_agent(number);
                 ConnectionAction::Stay
@@ -156,7 +160,7 @@ impl AgentCore {
             }
 
             // All other messages wait until the master has proven that it is in the newest master
-            // list.
+            // list. `admit_by` is the deadline for that proof, and is cleared once it has arrived.
             other if connection.admit_by.is_some() => {
                 if connection.hold(other) {
                     ConnectionAction::Stay
@@ -184,6 +188,9 @@ impl AgentCore {
                 }
                 self.handle_key_status(key_status)
             }
+
+            // A grant gives access to a master's fan-out, its channel for broadcasts. A master may
+            // only grant its own.
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
                 self.refusals.count("grant_of_other_master", now);
                 ConnectionAction::Leave(format!(
@@ -204,7 +211,10 @@ impl AgentCore {
                 connection.rekey(key);
                 ConnectionAction::Stay
             }
+
+            // The master offers a job.
             ToMinion::Offer(offer) => self.handle_offer(offer, now),
+            // The master permits the minion to send this many bytes of job returns.
             ToMinion::Credit { bytes } => {
                 self.handle_credit(bytes);
                 ConnectionAction::Stay
@@ -213,11 +223,13 @@ impl AgentCore {
                 self.handle_reply(sequence, result, now);
                 ConnectionAction::Stay
             }
+
+            // The master asks the minion to switch to another master.
             ToMinion::Move { to, reason, within_ms } => {
                 let within = Duration::from_millis(within_ms).min(MOVE_WITHIN_MAX);
                 ConnectionAction::Move(RequestedMove { to, reason, deadline: now + within })
             }
-            // `Promote` is meaningful only on a standby session, which handles it separately.
+            // `Promote` tells a standby session to become the primary one, and is handled there.
             ToMinion::Promote { .. } => ConnectionAction::Stay,
             // The master sent this keepalive before it learned that the minion has reached the
             // fan-out.

@@ -18,6 +18,8 @@ impl AgentCore {
         // Errors from sending a reply are ignored, because the requesting function may have been
         // killed in the meantime.
         match request {
+            // Publish mine values. `ReportChanged` leaves out unchanged values, and no caller waits
+            // for it.
             LoopRequest::Report(values, waiter) => self.mine.report(values, Some(waiter)),
             LoopRequest::ReportChanged(mut values) => {
                 values.retain(|(function, value)| {
@@ -28,10 +30,12 @@ impl AgentCore {
                 }
             }
             LoopRequest::MineNames(reply) => drop(reply.send(self.mine.names())),
+            // Queue a call to the master on the function's behalf.
             LoopRequest::Master(call, reply) => {
                 self.calls.relayed.enqueue(call, reply, self.io.clock.monotonic())
             }
             LoopRequest::Context(reply) => drop(reply.send(self.context())),
+            // Return how often the agent has refused something, by reason.
             LoopRequest::Refusals(reply) => {
                 let counts = self.refusals.counts().chain(self.frames_refused.counts());
                 drop(reply.send(
@@ -47,7 +51,7 @@ impl AgentCore {
     }
 
     /// Returns the descriptions of all running jobs. Prefers the executor's record, which includes
-    /// the supervisor's pid.
+    /// the pid of the job's process.
     fn running_job_specs(&self) -> Vec<JobSpec> {
         self.running
             .iter()
@@ -67,7 +71,7 @@ impl AgentCore {
             .executor
             .started_job(jid)
             .or_else(|| running.spec.clone())
-            .map_or(0, |work| work.pid);
+            .map_or(0, |spec| spec.pid);
 
         // A job that runs inside the agent has a cancellation token. Others belong to the executor.
         if let Some(token) = &running.token {

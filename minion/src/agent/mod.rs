@@ -87,8 +87,8 @@ pub struct Status {
     /// The status of the minion's key, as last reported by a master. `None` if no master has
     /// reported it.
     pub key_status: Option<KeyStatus>,
-    /// Whether the minion receives its master's broadcasts. They arrive over the fan-out, or
-    /// through the session if the fan-out is unreachable.
+    /// Whether the minion receives its master's broadcasts. They arrive over the master's publish
+    /// socket (the fan-out), or through the session if that socket is unreachable.
     pub subscribed: bool,
     /// The second master, if any, with which the minion holds a standby session for failover.
     pub standby: Option<Attached>,
@@ -131,10 +131,11 @@ impl Agent {
         Self::start_wrapped(config, io, executor, |agent| agent)
     }
 
-    /// Starts the agent like [`Agent::start`], but passes the loop's future through `wrap` before
-    /// spawning it. The wrapper controls when the loop is polled.
+    /// Opens the data directory and starts the agent, passing the future of its event loop through
+    /// `wrap` before spawning it. The wrapper controls when the loop is polled.
     ///
-    /// Fails in the same cases as [`Agent::start`].
+    /// Fails if the configuration has no CA fingerprint or no master, or if the files in the data
+    /// directory cannot be opened.
     pub fn start_wrapped(
         config: Config,
         io: Io,
@@ -212,7 +213,8 @@ impl AgentHandle {
         while status.changed().await.is_ok() {}
     }
 
-    /// Stops the agent's loop and waits for it to end. Jobs in supervisor processes keep running.
+    /// Stops the agent's loop and waits for it to end. Jobs that have their own processes keep
+    /// running.
     pub async fn stop(self) {
         self.token.cancel();
         self.tasks.wait().await;

@@ -21,7 +21,8 @@ const CLEANUP_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The cleanup that remains to be done on disk for job outcomes whose delivery is finished.
 #[derive(Default)]
 pub(super) struct PendingCleanup {
-    /// The `Settled` entries that are in the in-memory ledger but not yet written to the journal.
+    /// The entries that mark jobs as finished, which have been applied in memory but not yet
+    /// written to the journal.
     entries: Vec<Entry>,
     /// The delivered outcomes whose files have not been removed yet.
     waiting: Vec<DeliveryResult>,
@@ -36,7 +37,7 @@ impl PendingCleanup {
     }
 
     pub(super) fn is_due(&self, now: Duration) -> bool {
-        self.retry_at.is_some_and(|again| now >= again)
+        self.retry_at.is_some_and(|retry_at| now >= retry_at)
     }
 }
 
@@ -199,8 +200,8 @@ impl AgentCore {
 
         let jid = jid_of(settled);
 
-        // Only journalled jobs have marker files. Trying to remove them for a pure job would cost
-        // two syncs.
+        // Only journalled jobs have marker files. A pure job, which has no side effects, is not
+        // journalled. Trying to remove its markers would cost two syncs.
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. }))
             && let Err(error) = self.dir.remove_job_markers(jid)
         {

@@ -34,8 +34,8 @@ impl RelayedCall {
     }
 
     /// Sends the result to the function that made the call, unless that function has ended.
-    pub(super) fn answer(self, answered: MasterResult) {
-        let _ = self.reply.send(answered);
+    pub(super) fn answer(self, result: MasterResult) {
+        let _ = self.reply.send(result);
     }
 }
 

@@ -86,8 +86,8 @@ pub(super) struct AgentLoop {
     pause_until: Duration,
     /// The reason for leaving the previous master, to be reported to the next one.
     move_reason: Option<MoveReason>,
-    /// The credit for job returns, in bytes, that the standby session has received while taking
-    /// over.
+    /// The number of bytes of job returns that the standby master has allowed, while its session
+    /// was becoming the primary one.
     pub(super) standby_credit: Option<u64>,
     /// The number of times that the minion has dialled a master for its primary session.
     pub(super) attempts: u64,
@@ -95,6 +95,9 @@ pub(super) struct AgentLoop {
 
 /// Runs the agent's event loop until `token` is cancelled, and publishes each change of its status
 /// to `status`.
+///
+/// The agent works through a primary session with one master. It keeps a standby session with
+/// another master for fast failover.
 pub(super) async fn run(
     core: AgentCore,
     mut receivers: LoopReceivers,
@@ -102,10 +105,10 @@ pub(super) async fn run(
     token: CancellationToken,
     tasks: TaskTracker,
 ) {
-    let phase = PrimarySession::Disconnected { at: core.io.clock.monotonic() };
+    let primary = PrimarySession::Disconnected { at: core.io.clock.monotonic() };
     let mut agent = AgentLoop {
         core,
-        primary: phase,
+        primary,
         standby: Standby::none(),
         subscribed: false,
         is_pinned: false,
@@ -135,8 +138,11 @@ pub(super) async fn run(
             Wake::Connection(event) => agent.handle_event(event),
             Wake::Standby(StandbyEvent::Dialled(result)) => agent.handle_standby_dialled(*result),
             Wake::Standby(StandbyEvent::Connection(event)) => agent.handle_standby_event(event),
+            // A job's process has ended.
             Wake::Ended(jid) => agent.core.check_job(jid),
+            // A running function needs something from the agent.
             Wake::Request(request) => agent.core.handle_loop_request(request),
+            // Background work of the agent has finished.
             Wake::Done(done) => agent.core.handle_done(done),
         }
     }
@@ -170,9 +176,9 @@ impl AgentLoop {
         token: &CancellationToken,
         wait: Duration,
     ) -> Wake {
-        let phase = &mut self.primary;
+        let primary = &mut self.primary;
         let master_event = async {
-            match phase {
+            match primary {
                 PrimarySession::Disconnected { .. } => std::future::pending().await,
                 PrimarySession::Dialling { attempt, .. } => Wake::Dialled(Box::new(attempt.await)),
                 PrimarySession::Attached(connection) => Wake::Connection(connection.next().await),
@@ -194,7 +200,8 @@ impl AgentLoop {
     }
 
     /// Does all work that is due at `now`: runs timers, dials a master if necessary, checks the
-    /// health of both sessions, and sends pending calls.
+    /// health of the primary session and of the standby session (the spare one for failover), and
+    /// sends pending calls.
     fn poll(&mut self, now: Duration) {
         // A long broadcast that is still arriving shows that the master is alive on a slow link.
         if let PrimarySession::Attached(connection) = &mut self.primary
@@ -223,10 +230,13 @@ impl AgentLoop {
             }
 
             // The master must be in a master list that is, and stays, proven to be the newest.
+            // `admit_by` is the deadline for the first proof, and is `None` once the master is
+            // trusted.
             if connection.admit_by.is_some_and(|deadline| now >= deadline) {
                 leave_reason = Some(self.core.not_admitted_reason(connection));
             }
-            if let Some(request) = self.core.freshness_request(false, now) {
+            let is_new_session = false;
+            if let Some(request) = self.core.freshness_request(is_new_session, now) {
                 connection.send(request);
             }
 
@@ -294,7 +304,7 @@ impl AgentLoop {
 
     /// Returns the next time at which [`Self::poll`] has work to do.
     fn deadline(&self, now: Duration) -> Duration {
-        let master = match &self.primary {
+        let primary_deadline = match &self.primary {
             PrimarySession::Disconnected { at } => Some(*at),
             PrimarySession::Dialling { .. } => None,
             PrimarySession::Attached(connection) => {
@@ -304,8 +314,12 @@ impl AgentLoop {
             }
         };
 
-        let deadlines =
-            [master, self.standby_deadline(), self.core.deadline(), self.core.calls.deadline(now)];
+        let deadlines = [
+            primary_deadline,
+            self.standby_deadline(),
+            self.core.deadline(),
+            self.core.calls.deadline(now),
+        ];
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
     }
 
@@ -337,6 +351,7 @@ impl AgentLoop {
         };
 
         match result {
+            // The master is busy, and has told the minion when to dial again.
             Err(DialError::Slot(slot)) => {
                 tracing::info!(master = %address, wait_ms = slot.wait_ms, "the master has a queue");
                 let random = self.core.random();
@@ -344,7 +359,8 @@ impl AgentLoop {
             }
             Err(DialError::Failed(error)) => {
                 tracing::warn!(master = %address, %error, "could not attach");
-                self.record_failure(&address, Duration::ZERO, now);
+                let session_age = Duration::ZERO;
+                self.record_failure(&address, session_age, now);
             }
             Ok(session) => {
                 self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
@@ -357,7 +373,8 @@ impl AgentLoop {
                     .core
                     .attach_message(SessionRole::Primary { moved: self.move_reason.take() });
                 connection.send(attach);
-                if let Some(request) = self.core.freshness_request(true, now) {
+                let is_new_session = true;
+                if let Some(request) = self.core.freshness_request(is_new_session, now) {
                     connection.send(request);
                 }
 
@@ -377,7 +394,9 @@ impl AgentLoop {
         let mut is_master_list = false;
         let mut is_congested = false;
 
-        // Pass the event to its handler. Broadcasts are ignored until the master is trusted.
+        // Pass the event to its handler. Broadcasts are ignored until the master is trusted, which
+        // clears `admit_by`. `Receiving` and `Progress` both mean that a long message is still in
+        // transit.
         let action = match event {
             ConnectionEvent::Session(message) => {
                 is_master_list = matches!(*message, ToMinion::MasterList(_));
@@ -483,6 +502,7 @@ impl AgentLoop {
             }
         }
 
+        // Switch to the standby session. If none is ready, continue any dial that was meant for it.
         self.is_pinned = false;
         if !self.promote(move_reason, now) {
             self.move_reason = Some(move_reason);
@@ -562,6 +582,8 @@ pub(super) fn dial_master(
         minion: core.config.id.clone(),
         expectation: core.rules.trust.expectation(),
     };
+
+    // A busy master may have issued a ticket that reserves a time for this handshake.
     let ticket = core.candidates.take_ticket(address);
 
     let io = core.io.clone();

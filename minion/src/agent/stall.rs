@@ -18,8 +18,8 @@ use std::time::Duration;
 /// machine are usually shorter.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
-/// The time that the agent is assumed to need for reading the messages that were buffered during a
-/// stall.
+/// The time that the agent is assumed to need for reading the messages that were buffered while its
+/// process was paused.
 const BUFFER_DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// The most recent stall of the agent's process, used to estimate the age of buffered messages.
@@ -46,8 +46,8 @@ impl StallDetector {
         Some(late)
     }
 
-    /// Returns how long a message that is read at `now` may have waited in a buffer because of a
-    /// stall, in milliseconds.
+    /// Returns how long a message that is read at `now` may have waited in a buffer while the
+    /// agent's process was paused, in milliseconds.
     pub(super) fn age_ms(&self, now: Duration) -> u64 {
         let age = if now < self.until { self.lasted } else { Duration::ZERO };
         cast::millis(age)
@@ -62,16 +62,24 @@ mod tests {
     fn messages_read_soon_after_a_stall_count_as_old_as_the_stall() {
         let mut detector = StallDetector::default();
         let second = Duration::from_secs(1);
-        assert_eq!(detector.handle_awake(second * 10, second * 11), None, "a busy machine");
+        assert_eq!(
+            detector.handle_awake(second * 10, second * 11),
+            None,
+            "a short delay is no stall"
+        );
         assert_eq!(detector.age_ms(second * 11), 0);
 
         assert_eq!(detector.handle_awake(second * 10, second * 40), Some(second * 30));
         assert_eq!(detector.age_ms(second * 44), 30_000);
 
         assert_eq!(detector.handle_awake(second * 41, second * 44), Some(second * 3));
-        assert_eq!(detector.age_ms(second * 48), 33_000, "once more before all of it was read");
+        assert_eq!(detector.age_ms(second * 48), 33_000, "consecutive stalls add up");
         assert_eq!(detector.age_ms(second * 49), 0);
 
-        assert_eq!(detector.handle_awake(second * 60, second * 50), None, "early is not late");
+        assert_eq!(
+            detector.handle_awake(second * 60, second * 50),
+            None,
+            "waking early is no stall"
+        );
     }
 }

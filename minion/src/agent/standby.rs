@@ -36,15 +36,16 @@ use saltern_wire::io::draw;
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// The interval for checking whether the standby session is still with the best master. Round-trip
-/// times change over minutes.
+/// The interval for checking whether the minion's standby session (its second one, for failover) is
+/// still with the best master. Round-trip times change over minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
-/// The reason that is logged for leaving a master after the other session has delivered a master
-/// list without it.
+/// The reason that is logged for closing a session whose master is missing from a newer master
+/// list, which arrived on the minion's other session.
 const REMOVED: &str = "it was removed from the master list";
 
-/// The purpose of the minion's second session.
+/// The purpose of the minion's second session, which it holds with another master than its primary
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StandbyPurpose {
     /// The session is idle, and is kept ready for failover.
@@ -102,8 +103,11 @@ impl Standby {
 }
 
 impl AgentLoop {
-    /// Does the work that is due for the standby session: schedules or starts dialling, or checks
-    /// the health of an open session.
+    /// Does the work that is due for the minion's second session: schedules or starts dialling, or
+    /// checks the health of an open session.
+    ///
+    /// The second session is either a standby, which idles until the primary session fails, or a
+    /// takeover, which is to replace the primary session by the deadline `by`.
     pub(super) fn poll_standby(&mut self, now: Duration) {
         // With a standby ready, failover is cheap, so give up on a silent primary master sooner.
         let has_ready_standby = self.standby.ready().is_some();
@@ -175,9 +179,9 @@ impl AgentLoop {
         (self.core.config.standby && ready).then_some(connection.certificate.master)
     }
 
-    /// Checks the open second session, and pings its master if necessary. Closes the session if the
-    /// master is unhealthy or a takeover has timed out, and redials if another master has become
-    /// the better choice.
+    /// Checks the minion's open second session, and pings its master if necessary. Closes the
+    /// session if the master is unhealthy or the session has not replaced the primary one by its
+    /// deadline. Redials if another master has become the better choice.
     ///
     /// `primary` is the primary session's master, if that session is ready.
     fn poll_open_standby(&mut self, primary: Option<MasterId>, now: Duration) {
@@ -209,6 +213,8 @@ impl AgentLoop {
             (StandbyPurpose::Standby { preferred }, Some(primary)) if now >= *review => {
                 *review = now + REVIEW_EVERY;
                 match self.core.candidates.choose_standby(primary, self.is_pinned, now) {
+                    // This master is still the best. Tell it if `preferred` has changed, which says
+                    // whether it is better than the primary master.
                     Some(best) if best.master == connection.certificate.master => {
                         if *preferred != best.preferred {
                             *preferred = best.preferred;
@@ -288,6 +294,9 @@ impl AgentLoop {
 
     /// Handles the result of dialling a master for the second session. Attaches if a suitable
     /// master has answered, and otherwise dials again or schedules a later attempt.
+    ///
+    /// The second session is either a standby, which idles until the primary session fails, or a
+    /// takeover, which is to replace the primary session by the deadline `by`.
     pub(super) fn handle_standby_dialled(&mut self, result: Result<Session, DialError>) {
         let now = self.core.io.clock.monotonic();
         let Standby::Dialling { wanted: target, purpose, .. } =
@@ -299,7 +308,8 @@ impl AgentLoop {
         let primary = primary.certificate.master;
 
         // If the master is busy, wait for its time slot. If the address failed, try the master's
-        // next address.
+        // next address. The duration passed to `record_standby_failure` is the least time for which
+        // that master is avoided.
         let session = match result {
             Ok(session) => session,
             Err(DialError::Slot(slot)) => {
@@ -453,6 +463,7 @@ impl AgentLoop {
 
         let action = match event {
             ConnectionEvent::Session(message) => match *message {
+                // This master reports that its peer, the minion's primary master, may be down.
                 ToMinion::Promote { peer, slot_ms } => {
                     self.handle_promote(peer, slot_ms, now);
                     return;
@@ -460,6 +471,9 @@ impl AgentLoop {
                 ToMinion::KeyStatus(key_status) => {
                     let is_accepted = matches!(key_status, KeyStatus::Accepted { .. });
                     *accepted = is_accepted;
+
+                    // Only a takeover subscribes to broadcasts, so only a takeover starts the
+                    // deadline for subscribing.
                     connection
                         .vitals
                         .handle_key_status(is_accepted && takeover_reason.is_some(), now);
@@ -480,8 +494,8 @@ impl AgentLoop {
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
                 ToMinion::Credit { bytes } if takeover_reason.is_some() => {
-                    // The credit belongs to this session, so save it until this session is the
-                    // primary one.
+                    // Credit is permission to send that many bytes of job returns. It belongs to
+                    // this session, so save it until this session is the primary one.
                     self.standby_credit = Some(bytes);
                     ConnectionAction::Stay
                 }
@@ -552,8 +566,8 @@ impl AgentLoop {
 
     /// Handles a request from the standby session's master to become the primary master.
     ///
-    /// Starts the takeover if the minion's key is accepted there. A failback is accepted only if
-    /// the minion prefers that master.
+    /// Starts the switch if the minion's key is accepted there. A failback (a return to a better
+    /// master) is accepted only if the minion prefers that master.
     fn handle_standby_move_request(&mut self, request: RequestedMove, now: Duration) {
         let Standby::Open {
             connection,
@@ -615,9 +629,12 @@ impl AgentLoop {
         let candidates = &self.core.candidates;
         let target = match request.to {
             Some(master) => candidates.required_target(master),
-            None => candidates
-                .choose_standby(primary, false, now)
-                .or_else(|| candidates.best_other_master(primary)),
+            None => {
+                let is_pinned = false;
+                candidates
+                    .choose_standby(primary, is_pinned, now)
+                    .or_else(|| candidates.best_other_master(primary))
+            }
         };
 
         match target {
@@ -634,8 +651,8 @@ impl AgentLoop {
         }
     }
 
-    /// Completes a takeover: makes the second session the primary one, and closes the old primary
-    /// session.
+    /// Completes a move to another master: makes the second session the primary one, and closes the
+    /// old primary session.
     fn take_over(&mut self, reason: MoveReason, now: Duration) {
         let Standby::Open { connection, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
@@ -688,6 +705,8 @@ impl AgentLoop {
         );
         self.subscribed = false;
         self.is_pinned = false;
+
+        // Apply the credit (permission to send job returns) that arrived during the takeover.
         if let Some(bytes) = self.standby_credit.take() {
             self.core.handle_credit(bytes);
         }
@@ -709,11 +728,11 @@ impl AgentLoop {
 }
 
 impl AgentCore {
-    /// Returns a random delay before opening a standby session, in the upper half of
-    /// `standby_delay_max`.
+    /// Returns a random delay before opening a standby session, between half of `standby_delay_max`
+    /// and all of it.
     ///
-    /// The lower half is left to minions that still need a primary session. When one minion has
-    /// just attached or lost its standby session, many others usually have too.
+    /// Many minions usually connect at the same time. Waiting at least half of the maximum lets
+    /// those that still need a primary session go first.
     fn standby_delay(&self) -> Duration {
         let half = self.config.standby_delay_max / 2;
         half + jittered(half, self.random())

@@ -14,12 +14,12 @@ use saltern_wire::io::{Io, TransportError, draw};
 use saltern_wire::session::FanoutGrant;
 use std::time::Duration;
 
-/// The upper limit of the random pause before the first retry of subscribing to a fan-out. With
-/// doubling, ten attempts fit into the first half minute.
+/// The upper limit of the random pause before the first retry of subscribing to a master's
+/// broadcasts. With doubling, ten attempts fit into the first half minute.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 
-/// The longest pause between attempts to subscribe to a fan-out. A minion may take this long to
-/// notice that a firewall was opened.
+/// The longest pause between attempts to subscribe to a master's broadcasts. A minion may take this
+/// long to notice that a firewall was opened.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The number of failed attempts to subscribe at which a warning is logged. A load balancer in
@@ -77,8 +77,8 @@ impl Subscription {
         Some(jittered(longest, random))
     }
 
-    /// Records a failed attempt. `newest_key` is the fan-out's key, if it changed during the
-    /// attempt.
+    /// Records a failed attempt to subscribe. `newest_key` is the decryption key for broadcasts, if
+    /// it changed during the attempt.
     pub(super) fn handle_failure(&mut self, error: &TransportError, newest_key: Option<FanoutKey>) {
         if let Some(key) = newest_key {
             self.grant.key = key;

@@ -33,12 +33,12 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 /// refused every call.
 const UNUSABLE_MEMORY: Duration = Duration::from_secs(60);
 
-/// The longest time that the minion waits for a connection slot that a busy master has reserved for
-/// it. Meanwhile it dials no other master, because that would reserve a second slot.
+/// The longest time that the minion waits when a busy master has reserved a later time for it to
+/// connect. Meanwhile it dials no other master, because that would make a second reservation.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(8);
 
-/// The period over which minions spread their retries when a master's connection queue is too full
-/// to give them a slot.
+/// The period over which minions spread their retries when a busy master's queue is too full to
+/// reserve a time for them to connect.
 const QUEUE_FULL_JITTER: Duration = Duration::from_secs(5);
 
 /// The longest `retry_after` from a master that the minion obeys.
@@ -109,8 +109,8 @@ struct AddressInfo {
     not_before: Duration,
     /// The time until which the master at this address is assumed to be unusable.
     unusable_until: Duration,
-    /// The ticket for a connection slot that the master has reserved for this minion at
-    /// `not_before`.
+    /// The proof that the busy master has reserved the time `not_before` for this minion to
+    /// connect.
     ticket: Option<Ticket>,
 }
 
@@ -146,9 +146,10 @@ pub struct Candidates {
     /// The earliest time at which an address that is probably unreachable may be dialled for the
     /// primary session.
     doubtful_not_before: Duration,
-    /// The routes as they were last saved.
+    /// The record of which masters answered at which address, as it was last saved to disk.
     saved_routes: Routes,
-    /// Whether the routes may differ from the saved ones.
+    /// Whether the record of which masters answered at which address may have changed since it was
+    /// saved.
     routes_touched: bool,
 }
 
@@ -189,14 +190,14 @@ pub enum Search {
 }
 
 impl Candidates {
-    /// Creates the candidates of `minion`, which is located at `home`, from its `configured`
-    /// addresses.
+    /// Creates the list of masters that `minion`, located at `home`, may dial. It starts with the
+    /// `configured` addresses.
     pub fn new(minion: MinionId, home: MinionLocation, configured: &[Address]) -> Self {
-        let mark = AddressInfo { configured: true, ..AddressInfo::default() };
+        let info = AddressInfo { configured: true, ..AddressInfo::default() };
         Self {
             minion,
             home,
-            addresses: configured.iter().map(|address| (address.clone(), mark.clone())).collect(),
+            addresses: configured.iter().map(|address| (address.clone(), info.clone())).collect(),
             masters: BTreeMap::new(),
             doubtful_not_before: Duration::ZERO,
             saved_routes: Routes::default(),
@@ -319,9 +320,9 @@ impl Candidates {
         Some(routes)
     }
 
-    /// Returns the routes of all addresses at which a master has answered.
+    /// Returns, for each address at which a master has answered, the masters that it leads to.
     fn working_routes(&self) -> impl Iterator<Item = &Route> {
-        self.addresses.values().map(|mark| &mark.route).filter(|route| !route.answered.is_empty())
+        self.addresses.values().map(|info| &info.route).filter(|route| !route.answered.is_empty())
     }
 
     /// Returns whether this minion seems to be outside the masters' network. That is the case if
@@ -360,7 +361,9 @@ impl Candidates {
             let has_no_known_master = master.is_none();
             let master_rank = master.map(|master| self.merit(master).rank(shortest_round_trip));
             let has_never_answered = info.route.answered.is_empty();
-            let tie_breaker = score(self.minion.as_str(), &address.to_string(), 1);
+            // A hash of the minion and the address spreads minions evenly over equal addresses.
+            let weight = 1;
+            let tie_breaker = score(self.minion.as_str(), &address.to_string(), weight);
             (
                 available_at(info),
                 is_unusable,
@@ -392,8 +395,8 @@ impl Candidates {
     /// Records that the busy master at `address` has told the minion to dial again later, and
     /// returns the time to do so. This does not count as a failure.
     ///
-    /// If `slot` has no ticket, the master's queue is full, and jitter from `random` is added to
-    /// the time.
+    /// `slot` holds the time to wait and, unless the master's queue is full, a ticket that reserves
+    /// that time. Without a ticket, jitter from `random` is added.
     pub fn handle_slot(
         &mut self,
         address: &Address,
@@ -435,7 +438,8 @@ impl Candidates {
 
         // Returns a master's sort key (lower is better) and target, or `None` if it is unavailable.
         let rank_candidate = |master: &MasterInfo| {
-            let target = self.target(master.location.master, 0)?;
+            let misses = 0;
+            let target = self.target(master.location.master, misses)?;
             let info = self.addresses.get(&target.address)?;
 
             // If the address also leads to other masters, the unusable one may have been another
@@ -535,32 +539,32 @@ impl Candidates {
         Some((prospect, info.standby_failures.saturating_add(handicap)))
     }
 
-    /// Decides how to continue after the minion dialled for `wanted` but the master `answered`
+    /// Decides how to continue after the minion dialled for `target` but the master `answered`
     /// responded instead.
     ///
     /// `is_leaving` means that the minion must leave its `primary` master, so any other master is
     /// better than a delay.
     pub fn search(
         &self,
-        wanted: &StandbyTarget,
+        target: &StandbyTarget,
         answered: MasterId,
         primary: MasterId,
         is_leaving: bool,
     ) -> Search {
         let is_acceptable =
-            !wanted.required && answered != primary && self.masters.contains_key(&answered);
-        if is_acceptable && (is_leaving || wanted.misses + 1 >= DIALS_UNTIL_SETTLING) {
+            !target.required && answered != primary && self.masters.contains_key(&answered);
+        if is_acceptable && (is_leaving || target.misses + 1 >= DIALS_UNTIL_SETTLING) {
             return Search::Settle;
         }
-        self.redial(wanted).map_or(Search::GiveUp, Search::Redial)
+        self.redial(target).map_or(Search::GiveUp, Search::Redial)
     }
 
-    /// Returns the target for the next attempt to reach the master in `wanted`, or `None` if the
+    /// Returns the target for the next attempt to reach the master in `target`, or `None` if the
     /// limit on dials is reached or no address is left.
-    fn redial(&self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
-        let misses = wanted.misses + 1;
-        let next = self.target(wanted.master, misses).filter(|_| misses < DIALS_MAX)?;
-        Some(StandbyTarget { address: next.address, misses, ..wanted.clone() })
+    fn redial(&self, target: &StandbyTarget) -> Option<StandbyTarget> {
+        let misses = target.misses + 1;
+        let next = self.target(target.master, misses).filter(|_| misses < DIALS_MAX)?;
+        Some(StandbyTarget { address: next.address, misses, ..target.clone() })
     }
 
     /// Returns the properties by which `master` is compared with other masters.
@@ -595,18 +599,18 @@ impl Candidates {
         self.masters.get(&master)?.round_trip()
     }
 
-    /// Records that no master answered the dial for `wanted`.
+    /// Records that no master answered the dial for `target`.
     ///
     /// Returns the next target if a configured address now looks more promising, because the silent
     /// address may belong to a different master. Returns `None` to give up for now.
-    pub fn handle_unanswered(&mut self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
-        let failed = self.addresses.get_mut(&wanted.address)?;
+    pub fn handle_unanswered(&mut self, target: &StandbyTarget) -> Option<StandbyTarget> {
+        let failed = self.addresses.get_mut(&target.address)?;
         failed.standby_failures = failed.standby_failures.saturating_add(1);
 
-        let next = self.redial(wanted)?;
-        let failed_rating = self.rate(self.addresses.get(&wanted.address)?, wanted.master)?;
+        let next = self.redial(target)?;
+        let failed_rating = self.rate(self.addresses.get(&target.address)?, target.master)?;
         let next_info = self.addresses.get(&next.address)?;
-        (next_info.configured && self.rate(next_info, wanted.master)? < failed_rating)
+        (next_info.configured && self.rate(next_info, target.master)? < failed_rating)
             .then_some(next)
     }
 

@@ -89,7 +89,7 @@ fn candidates_in_eu_a(minion: &str) -> Candidates {
 fn standby(candidates: &Candidates, primary: u64, at: u64) -> Option<(u64, bool)> {
     candidates
         .choose_standby(MasterId(primary), false, seconds(at))
-        .map(|wanted| (wanted.master.0, wanted.preferred))
+        .map(|target| (target.master.0, target.preferred))
 }
 
 #[test]
@@ -97,53 +97,66 @@ fn the_nearest_master_comes_first_and_failures_lead_further_away() {
     let mut candidates = candidates_in_eu_a("web-1");
     let mut tried = Vec::new();
     for _ in 0..5 {
-        let choice = candidates.choose(seconds(1)).expect("five");
+        let choice = candidates.choose(seconds(1)).expect("an address is known");
         candidates.handle_failure(&choice.address, Duration::ZERO, seconds(1), 0);
         tried.push(choice.address.host().to_owned());
     }
 
-    let near: Vec<&str> = tried[..2].iter().map(String::as_str).collect();
-    assert!(near == ["m1", "m2"] || near == ["m2", "m1"], "{tried:?}");
+    let same_zone: Vec<&str> = tried[..2].iter().map(String::as_str).collect();
+    assert!(same_zone == ["m1", "m2"] || same_zone == ["m2", "m1"], "{tried:?}");
     assert_eq!(tried[2], "m3");
     assert!(tried[3..].iter().all(|host| host == "m4" || host == "m5"), "{tried:?}");
 }
 
+/// Checks which master a minion in zone `eu/a` chooses for its standby session, the spare one for
+/// failover. Masters 1 and 2 are in `eu/a`, 3 is in `eu/b`, and 4 and 5 are in the region `us`.
 #[test]
 fn a_standby_session_waits_in_another_failure_domain() {
     let candidates = candidates_in_eu_a("web-1");
     let best_master =
-        if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
+        if candidates.choose(seconds(1)).expect("an address is known").address.host() == "m1" {
+            1
+        } else {
+            2
+        };
 
-    // Each result is the standby master, and whether the minion prefers it to its primary one.
+    // `standby` takes the primary master and the time in seconds. It returns the standby master,
+    // and whether the minion prefers it to its primary one.
     assert_eq!(
         standby(&candidates, best_master, 1),
         Some((3, false)),
         "the other zone of the region"
     );
+
+    // Masters 1 and 2 share the minion's zone, so `3 - best_master` is the other one of them.
     assert_eq!(
         standby(&candidates, 3 - best_master, 1),
         Some((best_master, true)),
-        "its own master in its zone is better"
+        "the best master in the minion's zone is preferred"
     );
     assert_eq!(
         standby(&candidates, 3, 1),
         Some((best_master, true)),
-        "from the other zone back home"
+        "a master in the minion's zone is preferred"
     );
     assert_eq!(standby(&candidates, 4, 1), Some((best_master, true)));
 
     // A minion that is pinned to its primary master only looks for another failure domain.
-    let pinned_standby =
-        candidates.choose_standby(MasterId(4), true, seconds(1)).expect("another").master;
+    let pinned_standby = candidates
+        .choose_standby(MasterId(4), /* is_pinned */ true, seconds(1))
+        .expect("another master is available")
+        .master;
     assert_eq!(
         pinned_standby,
         MasterId(5),
-        "sent there by an operator, it looks for no better one: another zone over there"
+        "a pinned minion chooses another zone in its primary master's region"
     );
     assert_eq!(
-        candidates.choose_standby(MasterId(9), false, seconds(1)).map(|wanted| wanted.preferred),
+        candidates
+            .choose_standby(MasterId(9), /* is_pinned */ false, seconds(1))
+            .map(|wanted| wanted.preferred),
         Some(true),
-        "its own is leaving"
+        "any master is preferred to a primary that is no longer listed"
     );
 }
 
@@ -151,10 +164,14 @@ fn a_standby_session_waits_in_another_failure_domain() {
 fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let mut candidates = candidates_in_eu_a("web-1");
     let best_master =
-        if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
+        if candidates.choose(seconds(1)).expect("an address is known").address.host() == "m1" {
+            1
+        } else {
+            2
+        };
     let third = MasterId(3);
     candidates.handle_standby_failure(third, Duration::ZERO, seconds(1), 0);
-    let (next, _) = standby(&candidates, best_master, 1).expect("another");
+    let (next, _) = standby(&candidates, best_master, 1).expect("another master is available");
     assert!(next == 4 || next == 5, "no other zone here: another region, not {next}");
 
     let retry_at = candidates.next_standby_retry(seconds(1)).expect("a time");
@@ -163,10 +180,18 @@ fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
 
     // A longer `retry_after` from the master is obeyed.
     candidates.handle_standby_failure(third, seconds(100), seconds(30), 0);
-    assert_ne!(standby(&candidates, best_master, 100), Some((3, false)), "it asked for it");
+    assert_ne!(
+        standby(&candidates, best_master, 100),
+        Some((3, false)),
+        "the master's retry_after has not passed"
+    );
     assert_eq!(standby(&candidates, best_master, 130), Some((3, false)));
 }
 
+/// Checks that latency decides between masters that have no region or zone.
+///
+/// `standby` takes the primary master and the time in seconds. It returns the master for the spare
+/// session, and whether the minion prefers it to its primary one.
 #[test]
 fn without_labels_the_shortest_round_trip_decides() {
     let mut candidates =
@@ -190,7 +215,7 @@ fn without_labels_the_shortest_round_trip_decides() {
     );
     assert_eq!(standby(&candidates, 1, 1), Some((2, true)));
     assert!(
-        !standby(&candidates, 2, 1).expect("another").1,
+        !standby(&candidates, 2, 1).expect("another master is available").1,
         "no master is better than the nearest"
     );
 
@@ -199,7 +224,11 @@ fn without_labels_the_shortest_round_trip_decides() {
     measure(&mut candidates, 3, 25);
     let one = standby(&candidates, 2, 1);
     let other = standby(&candidates, 3, 1);
-    assert!(one.expect("another").1 != other.expect("another").1, "{one:?} {other:?}");
+    assert!(
+        one.expect("another master is available").1
+            != other.expect("another master is available").1,
+        "{one:?} {other:?}"
+    );
 
     // One slow response does not make a master count as far away.
     candidates.handle_round_trip(MasterId(2), Duration::from_millis(900), seconds(1));
@@ -210,7 +239,9 @@ fn without_labels_the_shortest_round_trip_decides() {
 /// because they measured its round-trip time while it was busy accepting all of them.
 #[test]
 fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
-    // Find a minion whose rendezvous order prefers master 2 to master 1.
+    // Find a minion whose rendezvous order prefers master 2 to master 1. `standby` takes the
+    // primary master and the time in seconds. It returns the master for the spare session, and
+    // whether the minion prefers it to its primary one.
     let masters = [record(1, "m1", "", ""), record(2, "m2", "", "")];
     let fleet = (0..).map(|number| {
         let mut candidates = candidates(&format!("web-{number}"));
@@ -220,14 +251,14 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     let mut candidates = fleet
         .into_iter()
         .find(|minion_candidates| standby(minion_candidates, 1, 0) == Some((2, true)))
-        .expect("every second one");
+        .expect("half of all minions prefer master 2");
 
     // Two slow responses from master 2 do not count against it, but a third does.
-    let near = Duration::from_millis(1);
+    let fast = Duration::from_millis(1);
     let busy = Duration::from_millis(90);
-    (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), near, seconds(at)));
+    (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), fast, seconds(at)));
     (8..10).for_each(|at| candidates.handle_round_trip(MasterId(2), busy, seconds(at)));
-    assert_eq!(standby(&candidates, 1, 10), Some((2, true)), "too few answers to tell");
+    assert_eq!(standby(&candidates, 1, 10), Some((2, true)), "two measurements are too few");
 
     candidates.handle_round_trip(MasterId(2), busy, seconds(10));
     assert_eq!(
@@ -237,8 +268,8 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     );
 
     // After ten minutes, the slow measurements have expired.
-    candidates.handle_round_trip(MasterId(1), near, seconds(700));
-    assert_eq!(standby(&candidates, 1, 700), Some((2, true)), "worth another look");
+    candidates.handle_round_trip(MasterId(1), fast, seconds(700));
+    assert_eq!(standby(&candidates, 1, 700), Some((2, true)), "master 2 is preferred again");
 }
 
 #[test]
@@ -252,11 +283,11 @@ fn no_minion_is_sent_back_and_forth() {
             assert!(moves <= 5, "web-{number} goes in circles");
         }
 
-        let best_address = candidates.choose(seconds(1)).expect("five").address;
+        let best_address = candidates.choose(seconds(1)).expect("an address is known").address;
         assert_eq!(
             best_address.host(),
             format!("m{primary}"),
-            "it ends with the one that it would choose"
+            "the moves end at the minion's best master"
         );
     }
 }
@@ -272,18 +303,21 @@ fn a_master_reported_as_down_is_pinged_once_more() {
         vitals.handle_reported_down(Duration::from_millis(slot), seconds(1));
 
         let LivenessAction::Ping(sequence_sent) = vitals.poll(seconds(1)) else {
-            panic!("it is asked at once")
+            panic!("the master was not pinged at once")
         };
+
+        // Poll every 100 ms for 8 s, and find the first time at which the master counts as gone.
         let gone =
             (0..80).map(|tenths| seconds(1) + Duration::from_millis(tenths * 100)).find(|now| {
-                let pulse = vitals.poll(*now);
+                let action = vitals.poll(*now);
                 if answers {
-                    vitals.handle_pong(sequence_sent, true, *now);
-                    if let LivenessAction::Ping(sequence) = pulse {
-                        vitals.handle_pong(sequence, true, *now);
+                    let has_quorum = true;
+                    vitals.handle_pong(sequence_sent, has_quorum, *now);
+                    if let LivenessAction::Ping(sequence) = action {
+                        vitals.handle_pong(sequence, has_quorum, *now);
                     }
                 }
-                matches!(pulse, LivenessAction::Gone(_))
+                matches!(action, LivenessAction::Gone(_))
             });
 
         assert_eq!(
@@ -321,7 +355,8 @@ fn a_silent_master_is_left_sooner_if_a_standby_is_ready() {
 fn minions_spread_over_masters() {
     let mut first = BTreeMap::new();
     for number in 0..300 {
-        let choice = candidates(&format!("web-{number}")).choose(seconds(1)).expect("three");
+        let choice =
+            candidates(&format!("web-{number}")).choose(seconds(1)).expect("an address is known");
         *first.entry(choice.address).or_insert(0) += 1;
     }
     assert!(first.len() == 3 && first.values().all(|count| *count > 60), "{first:?}");
@@ -333,7 +368,7 @@ fn only_repeated_failures_cause_a_backoff() {
     let now = seconds(100);
     let mut tried = Vec::new();
     for _ in 0..3 {
-        let choice = candidates.choose(now).expect("three");
+        let choice = candidates.choose(now).expect("an address is known");
         assert_eq!(choice.at, now, "at once");
         assert!(!tried.contains(&choice.address), "another one each time");
         candidates.handle_failure(&choice.address, Duration::ZERO, now, u64::MAX);
@@ -341,11 +376,11 @@ fn only_repeated_failures_cause_a_backoff() {
     }
 
     for _ in 0..30 {
-        let choice = candidates.choose(now).expect("three");
+        let choice = candidates.choose(now).expect("an address is known");
         candidates.handle_failure(&choice.address, Duration::ZERO, now, u64::MAX);
     }
 
-    let choice = candidates.choose(now).expect("three");
+    let choice = candidates.choose(now).expect("an address is known");
     assert!(choice.at > now && choice.at <= now + BACKOFF_MAX, "{:?}", choice.at);
 }
 
@@ -360,17 +395,17 @@ fn a_long_session_wipes_out_old_failures() {
         candidates.handle_failure(&addresses()[0], Duration::ZERO, seconds(1), u64::MAX);
     }
     candidates.handle_failure(&addresses()[0], seconds(60), seconds(100), u64::MAX);
-    assert_eq!(candidates.choose(seconds(100)).expect("one").at, seconds(100));
+    assert_eq!(candidates.choose(seconds(100)).expect("an address is known").at, seconds(100));
 }
 
 #[test]
 fn a_master_is_not_dialled_during_its_retry_after() {
     let mut candidates = candidates("web-1");
-    let first = candidates.choose(seconds(1)).expect("three").address;
+    let first = candidates.choose(seconds(1)).expect("an address is known").address;
     candidates.handle_bye(&first, seconds(30), seconds(60), seconds(1), 0);
-    assert_ne!(candidates.choose(seconds(2)).expect("three").address, first);
+    assert_ne!(candidates.choose(seconds(2)).expect("an address is known").address, first);
     candidates.handle_stable(&first);
-    assert_eq!(candidates.choose(seconds(32)).expect("three").address, first);
+    assert_eq!(candidates.choose(seconds(32)).expect("an address is known").address, first);
 }
 
 #[test]
@@ -379,7 +414,11 @@ fn the_master_list_adds_and_removes_addresses_but_configured_ones_stay() {
     let new = Address::new("d", 4506);
     candidates.handle_master_list([record(4, "d", "", "")].iter());
     assert_eq!(candidates.len(), 4);
-    assert_eq!(candidates.choose(seconds(1)).expect("four").address, new, "listed ones come first");
+    assert_eq!(
+        candidates.choose(seconds(1)).expect("an address is known").address,
+        new,
+        "listed ones come first"
+    );
     candidates.handle_master_list([].iter());
     assert_eq!(candidates.len(), 3);
 }
@@ -396,11 +435,11 @@ fn vitals() -> Vitals {
 /// gone, or `None` if that does not happen within 30 seconds.
 fn gone_at(mut vitals: Vitals) -> Option<Duration> {
     (0..300).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
-        let pulse = vitals.poll(*now);
-        if let LivenessAction::Ping(sequence) = pulse {
+        let action = vitals.poll(*now);
+        if let LivenessAction::Ping(sequence) = action {
             vitals.handle_pong(sequence, true, *now);
         }
-        matches!(pulse, LivenessAction::Gone(_))
+        matches!(action, LivenessAction::Gone(_))
     })
 }
 
@@ -409,13 +448,17 @@ fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
     assert_eq!(
         gone_at(Vitals::new(PATIENCE, seconds(0))),
         Some(KEY_STATUS_WITHIN),
-        "it says nothing of our key"
+        "the master never reports the key status"
     );
 
     let mut accepted = Vitals::new(PATIENCE, seconds(0));
     accepted.handle_key_status(true, seconds(1));
-    assert_eq!(gone_at(accepted), Some(seconds(1) + SUBSCRIBE_WITHIN), "it does not let us listen");
-    assert_eq!(gone_at(vitals()), None, "a key that waits for an operator is owed nothing");
+    assert_eq!(
+        gone_at(accepted),
+        Some(seconds(1) + SUBSCRIBE_WITHIN),
+        "the subscription never opens"
+    );
+    assert_eq!(gone_at(vitals()), None, "a pending key needs no subscription");
 }
 
 #[test]
@@ -448,13 +491,13 @@ fn other_messages_count_as_signs_of_life() {
     for at in 1..60 {
         assert!(
             !matches!(vitals.poll(seconds(at)), LivenessAction::Gone(_)),
-            "its answers to returns came until {at} s"
+            "the master counted as gone at {at} s although messages arrived"
         );
         vitals.handle_session_message(seconds(at));
     }
 
     let gone = (60..90).find(|at| matches!(vitals.poll(seconds(*at)), LivenessAction::Gone(_)));
-    assert_eq!(gone, Some(65), "six seconds after the last word");
+    assert_eq!(gone, Some(65), "six seconds after the last message");
 }
 
 #[test]
@@ -497,11 +540,11 @@ fn a_silent_fanout_is_noticed_after_three_of_its_intervals() {
         vitals.handle_keepalive(&keepalive(next_ms, true), seconds(0));
 
         let gone = (0..200).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
-            let pulse = vitals.poll(*now);
-            if let LivenessAction::Ping(sequence) = pulse {
+            let action = vitals.poll(*now);
+            if let LivenessAction::Ping(sequence) = action {
                 vitals.handle_pong(sequence, true, *now);
             }
-            matches!(pulse, LivenessAction::Gone(_))
+            matches!(action, LivenessAction::Gone(_))
         });
         assert_eq!(gone, Some(seconds(gone_after)), "{next_ms}");
     }
@@ -524,12 +567,12 @@ fn a_busy_minion_pings_now_and_then() {
     assert_eq!(
         pings,
         [2, 10, 18, 26, 34, 42, 50, 58],
-        "the first one, and then what the round trip is measured by"
+        "after the first ping, only rare ones measure the round trip"
     );
     assert_eq!(
         vitals.poll(seconds(62)),
         LivenessAction::Ping(9),
-        "an interval after the last word"
+        "one interval after the last message"
     );
 }
 
@@ -541,14 +584,16 @@ fn keepalives_postpone_pings_by_a_bounded_time() {
         let mut vitals = Vitals::new(LivenessTimeouts { ping_interval, ..PATIENCE }, seconds(0));
         vitals.handle_subscribed(seconds(0));
 
+        let has_quorum = true;
+        let next_keepalive_ms = 5_000;
         let mut pings = Vec::new();
         for tenths in 0..=300 {
             let now = Duration::from_millis(tenths * 100);
             if tenths % (keepalive_seconds * 10) == 0 {
-                vitals.handle_keepalive(&keepalive(5_000, true), now);
+                vitals.handle_keepalive(&keepalive(next_keepalive_ms, has_quorum), now);
             }
             if let LivenessAction::Ping(sequence) = vitals.poll(now) {
-                vitals.handle_pong(sequence, true, now);
+                vitals.handle_pong(sequence, has_quorum, now);
                 pings.push(now.as_secs());
             }
         }
@@ -564,12 +609,12 @@ fn keepalives_postpone_pings_by_a_bounded_time() {
     assert_eq!(
         pings(1, seconds(2))[..5],
         [2, 6, 10, 14, 18],
-        "a fan-out that never rests says nothing of the session"
+        "frequent keepalives do not replace pings on the session"
     );
     assert_eq!(
         pings(1, seconds(10)),
         [10, 25],
-        "a master drops a session that says nothing for 20 s"
+        "pings stay below the master's idle timeout of 20 s"
     );
 }
 
@@ -579,12 +624,14 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     vitals.handle_subscribed(seconds(0));
 
     // The master stays alive but keeps reporting that it has no quorum.
+    let has_quorum = false;
+    let next_keepalive_ms = 5_000;
     let mut first_reported_at = None;
     for at in 0..30 {
-        vitals.handle_keepalive(&keepalive(5_000, false), seconds(at));
+        vitals.handle_keepalive(&keepalive(next_keepalive_ms, has_quorum), seconds(at));
         match vitals.poll(seconds(at)) {
             LivenessAction::Ping(sequence) => {
-                drop(vitals.handle_pong(sequence, false, seconds(at)))
+                let _ = vitals.handle_pong(sequence, has_quorum, seconds(at));
             }
             LivenessAction::NoQuorum(_) => first_reported_at = first_reported_at.or(Some(at)),
             LivenessAction::Fine => {}
@@ -595,19 +642,26 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     assert!(first_reported_at.is_some_and(|at| (7..10).contains(&at)), "{first_reported_at:?}");
 
     // The minion leaves an unusable master only while another one is not known to be unusable.
+    // `handle_unusable` returns whether to leave.
     let mut candidates = candidates("web-1");
     let all = addresses();
     assert!(candidates.handle_unusable(&all[0], seconds(1)));
     assert!(candidates.handle_unusable(&all[1], seconds(2)));
     assert!(!candidates.handle_unusable(&all[2], seconds(3)), "none is known to be better: stay");
-    assert!(candidates.handle_unusable(&all[2], seconds(70)), "what is known grows old");
+    assert!(
+        candidates.handle_unusable(&all[2], seconds(70)),
+        "the other masters' unusable marks have expired"
+    );
 }
 
+/// Checks how a minion treats a slot: the time at which a busy master tells it to dial again. A
+/// ticket reserves the slot. The last argument of `handle_slot` and `handle_failure` is the random
+/// number for jitter.
 #[test]
 fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
     let mut candidates = candidates("web-1");
     let millis = Duration::from_millis;
-    let first = candidates.choose(millis(0)).expect("one").address;
+    let first = candidates.choose(millis(0)).expect("an address is known").address;
     let ticket = Ticket { number: 7, secret: [1; 16] };
 
     // The minion waits for a slot that is 1.5 s away.
@@ -615,10 +669,10 @@ fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
     assert_eq!(
         candidates.choose(millis(10)),
         Some(DialChoice { address: first.clone(), at: millis(1_500) }),
-        "no other master is asked"
+        "no other master is dialled"
     );
     assert_eq!(candidates.take_ticket(&first), Some(ticket));
-    assert_eq!(candidates.take_ticket(&first), None, "it is good once");
+    assert_eq!(candidates.take_ticket(&first), None, "a ticket can be used only once");
 
     // For a slot that is 20 s away, it tries another master instead.
     candidates.handle_slot(
@@ -627,7 +681,7 @@ fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
         millis(1_600),
         0,
     );
-    let other = candidates.choose(millis(1_600)).expect("another");
+    let other = candidates.choose(millis(1_600)).expect("another master is available");
     assert!(other.address != first && other.at == millis(1_600), "that is too long: {other:?}");
 
     // If the other masters' queues are full, it returns to the reserved slot.
@@ -643,7 +697,7 @@ fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
     assert_eq!(
         candidates.choose(millis(1_700)),
         Some(DialChoice { address: first.clone(), at: millis(21_600) }),
-        "it expects us"
+        "the reserved slot is chosen"
     );
 
     // The slots did not count as failures, so the first real failure causes no backoff.
@@ -655,7 +709,11 @@ fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
 #[test]
 fn keepalives_set_the_reconnect_window_up_to_a_limit() {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
-    assert_eq!(vitals.reconnect_window(), Duration::ZERO, "nothing unless it says so");
+    assert_eq!(
+        vitals.reconnect_window(),
+        Duration::ZERO,
+        "zero until the master announces a window"
+    );
     vitals.handle_keepalive(
         &Keepalive { reconnect_window_ms: 1_500, ..keepalive(5_000, true) },
         seconds(1),
@@ -666,8 +724,8 @@ fn keepalives_set_the_reconnect_window_up_to_a_limit() {
         &Keepalive { reconnect_window_ms: u64::MAX, ..keepalive(5_000, true) },
         seconds(2),
     );
-    assert_eq!(vitals.reconnect_window(), RECONNECT_WINDOW_MAX, "a mistake costs no more");
+    assert_eq!(vitals.reconnect_window(), RECONNECT_WINDOW_MAX, "an excessive window is capped");
 
     vitals.handle_keepalive(&keepalive(5_000, true), seconds(3));
-    assert_eq!(vitals.reconnect_window(), Duration::ZERO, "the newest word counts");
+    assert_eq!(vitals.reconnect_window(), Duration::ZERO, "the latest keepalive decides");
 }

@@ -20,16 +20,17 @@ pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
 /// responds from memory, or first proposes the new key to the Raft log.
 pub(super) const KEY_STATUS_WITHIN: Duration = Duration::from_secs(15);
 
-/// The time within which an accepted minion must be subscribed to its master's fan-out. It allows
-/// for a grant and a new connection while many other minions are connecting too.
+/// The time within which an accepted minion must be subscribed to its master's broadcasts. It
+/// allows for receiving the keys and opening a new connection while many other minions are
+/// connecting too.
 pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
 
 /// The longest reconnect window that the minion obeys. A master announces this window so that its
 /// minions do not all reconnect at once when it fails.
 pub(super) const RECONNECT_WINDOW_MAX: Duration = Duration::from_secs(30);
 
-/// The delay of a poll from which the minion assumes that its own process was stalled, and does not
-/// count the delay against the master.
+/// The delay of a periodic liveness check beyond which the minion assumes that its own process was
+/// paused, and does not count the delay against the master.
 const OWN_LATENESS_MAX: Duration = Duration::from_millis(1_500);
 
 /// The time that a master has to answer a ping after other masters have reported it as down.
@@ -57,14 +58,15 @@ const STRETCHED_PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of ping intervals between two pings while keepalives arrive.
 ///
 /// A keepalive shows that the master is alive, so it postpones the next ping. Pings are still
-/// needed, because the session and the fan-out are separate connections.
+/// needed, because keepalives are broadcast on a different connection than the session.
 const KEEPALIVE_PING_FACTOR: u32 = 2;
 
 /// The time that a message must take to arrive for the link to count as congested.
 const SLOW_MESSAGE: Duration = Duration::from_millis(100);
 
-/// The maximum time that congestion adds to the wait for a sign of life. Without a limit, a
-/// download from one master could hide the failure of another master or of the fan-out forever.
+/// The maximum time that a slow download or upload adds to the wait for a sign of life from a
+/// master. Without a limit, a download from one master could hide the failure of another connection
+/// forever.
 const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 
 /// The intervals and timeouts by which a minion judges whether its master is alive.
@@ -75,7 +77,7 @@ pub struct LivenessTimeouts {
     /// The time after which the master counts as gone if a ping is unanswered and nothing else has
     /// arrived on the session.
     pub ping_timeout: Duration,
-    /// The longest silence on the fan-out before the master counts as gone. The limit is lower if
+    /// The longest time without a broadcast before the master counts as gone. The limit is lower if
     /// three of the master's announced keepalive intervals are shorter.
     pub keepalive_silence_max: Duration,
     /// The time for which the minion stays with a master that has no quorum: [`NO_QUORUM_TIMEOUT`]
@@ -195,8 +197,8 @@ impl Vitals {
         now.saturating_sub(since) >= SLOW_MESSAGE
     }
 
-    /// Records a job on the fan-out, or a part of one, as a sign of life. This restarts the
-    /// keepalive timeout, because the next keepalive may be queued behind the job.
+    /// Records a broadcast job, or a part of one, as a sign of life. This restarts the keepalive
+    /// timeout, because the next keepalive may be queued behind the job.
     pub fn handle_fanout_activity(&mut self, now: Duration) {
         self.keepalive_due = self.keepalive_due.map(|(_, timeout)| (now + timeout, timeout));
     }
@@ -352,6 +354,7 @@ impl Vitals {
     /// Checks all timeouts at `now`, and returns the action to take. If the action is a ping, it is
     /// recorded as sent.
     pub fn poll(&mut self, now: Duration) -> LivenessAction {
+        // Time in which this process itself did not run must not count against the master.
         self.compensate_for_own_stall(now);
 
         // The master is gone if any expected sign of life is overdue.
@@ -364,6 +367,7 @@ impl Vitals {
             ));
         }
 
+        // A master that was reported as down must answer a ping by an earlier deadline.
         if let Some((_, due)) = self.required_pong
             && now >= self.with_grace(due, SUSPECT_PONG_TIMEOUT)
         {
@@ -376,6 +380,8 @@ impl Vitals {
         {
             return LivenessAction::Gone(format!("no keepalive for {} ms", timeout.as_millis()));
         }
+
+        // The session must be set up in time. `reason` describes the step that is overdue.
         if let Some((due, reason)) = self.setup_deadline
             && now >= self.with_grace(due, self.ping_timeout())
         {
@@ -390,6 +396,7 @@ impl Vitals {
             return LivenessAction::Ping(self.sequence);
         }
 
+        // The master is alive, but it may have been without a quorum for too long.
         match self.no_quorum_since {
             Some(since) if now.saturating_sub(since) >= self.timeouts.no_quorum => {
                 // Restart the timer, so that this is reported again after another timeout.

@@ -114,6 +114,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         }
     }
 
+    // The first `?` is for errors of `run_once`, and the second for an interruption by a signal.
     let outcome =
         run_once(unless_signalled(saltern_states::run(context, settings, location, call)))??;
     let text = match args.output {
@@ -122,6 +123,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     };
     std::io::stdout().write_all(text.as_bytes()).map_err(MinionCliError::other)?;
 
+    // Exit with 0 for success and 1 for failure, unless `--retcode-passthrough` is given.
     let exit_code = match u8::try_from(outcome.retcode) {
         Ok(retcode) if args.retcode_passthrough => retcode,
         _ => u8::from(!outcome.success),
@@ -137,6 +139,8 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
 async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, MinionCliError> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(MinionCliError::other)?;
     let mut term = signal(SignalKind::terminate()).map_err(MinionCliError::other)?;
+
+    // As in a shell, the exit code is 128 plus the signal's number.
     let code = tokio::select! {
         outcome = work => return Ok(outcome),
         _ = interrupt.recv() => 130,

@@ -362,8 +362,8 @@ fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Acts as the supervisor of one job, which is read from standard input. `root` is the minion's
-/// data directory.
+/// Runs one job, which is read from standard input, and stores its outcome. The agent starts one
+/// such process (a supervisor) per job. `root` is the minion's data directory.
 fn run_supervisor(root: PathBuf) -> Result<ExitCode, MinionCliError> {
     let dir = MinionDataDir::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());

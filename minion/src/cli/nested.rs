@@ -9,8 +9,8 @@ pub(super) fn render(value: &Value, indent: usize) -> String {
     lines.join("\n")
 }
 
-/// Appends the lines for `value` to `lines`, indented by `indent` spaces. `prefix` is a list marker
-/// that goes before the value, or is empty.
+/// Appends `value` to `lines` in the format of Salt's `nested` outputter, indented by `indent`
+/// spaces. `prefix` is a list marker that goes before the value, or is empty.
 fn append_lines(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
     let pad = " ".repeat(indent);
     match value {

@@ -63,7 +63,7 @@ pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
 
 impl TreeArgs {
     /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
-    /// JSON.
+    /// JSON. An assessment reports which parts of the tree Saltern can run without stock Salt.
     fn run_task(&self) -> Result<Value, MinionCliError> {
         let config = self.settings.clone().load()?;
         let grains = Arc::new(grains::merge_layers(
@@ -123,10 +123,10 @@ impl TreeArgs {
     }
 
     /// Runs the `*.test.yaml` files of the selected SLS names, or all of them if none is selected.
-    /// Returns the result of each test case.
+    /// Returns the result of each test case. `scratch` is a temporary directory.
     ///
-    /// Fails if the tests would change a host in shadow mode, if the test files cannot be listed,
-    /// or if a throwaway root is needed but cannot be set up.
+    /// Fails if the tests would change a host that has `shadow: true`, if the test files cannot be
+    /// listed, or if a temporary overlay of `/` is needed but cannot be set up.
     fn run_tests(
         &self,
         context: &Context,
@@ -160,9 +160,9 @@ impl TreeArgs {
             cases.extend(match engine.test_file(BASE, path) {
                 Err(error) => vec![test_case_from(path, "is a test", Err(error.to_string()))],
                 Ok(test) if self.task == TreeTask::TestThrowaway && test.needs_host() => {
-                    self.test_on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
+                    self.test_on_throwaway_root(&sls_of(path), scratch).map_err(|reason| {
                         MinionCliError::other(format!(
-                            "no throwaway root: {cause}; \
+                            "no throwaway root: {reason}; \
                              it needs root and overlayfs: see --render-only and --here"
                         ))
                     })?

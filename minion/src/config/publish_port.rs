@@ -6,7 +6,8 @@ use saltern_wire::Value;
 use saltern_wire::io::Address;
 use std::collections::BTreeMap;
 
-/// The port of the fan-out, as seen from the minion's network.
+/// The port on which the minion reaches a master's broadcast socket (its fan-out), as seen from the
+/// minion's network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum PublishPort {
     /// The port that each master announces when it grants a session.
@@ -14,7 +15,8 @@ pub enum PublishPort {
     Granted,
     /// One port for every master, as in Salt.
     Fixed(u16),
-    /// A port for each of these session addresses. Other addresses use the granted port.
+    /// A port for each of these master addresses. Other addresses use the port that the master
+    /// announces.
     PerAddress(BTreeMap<Address, u16>),
 }
 

@@ -4,9 +4,10 @@ use super::keys::MinionKeys;
 use saltern_states::SaltSettings;
 use std::path::PathBuf;
 
-/// Builds the settings for the bridge to stock Salt and for shadow mode from `keys`.
+/// Builds the settings that concern stock Salt from the configuration `keys`: the bridge, which
+/// runs functions that are not built in, and shadow mode, which forbids changes to the host.
 ///
-/// Fails with the name of an invalid key and the reason.
+/// Fails with the name of an invalid configuration key and the reason.
 pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str, String)> {
     let defaults = saltern_bridge::Settings::default();
     let at_least = |key, value: u64, minimum| {
@@ -19,6 +20,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
 
     let seconds = keys.salt_bridge_timeout_seconds;
     let mib = keys.salt_bridge_memory_mib;
+    let (seconds_min, mib_min) = (1, 256);
     Ok(SaltSettings {
         bridge: keys.salt_bridge.unwrap_or(false),
         process: saltern_bridge::Settings {
@@ -26,12 +28,12 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
             timeout_seconds: at_least(
                 "salt_bridge_timeout_seconds",
                 seconds.unwrap_or(defaults.timeout_seconds),
-                1,
+                seconds_min,
             )?,
             memory_mib: at_least(
                 "salt_bridge_memory_mib",
                 mib.unwrap_or(defaults.memory_mib),
-                256,
+                mib_min,
             )?,
         },
         shadow: keys.shadow.unwrap_or(false),

@@ -19,9 +19,10 @@ pub struct StartupSettings {
 }
 
 impl StartupSettings {
-    /// Builds the startup settings from `keys`.
+    /// Builds the startup settings from the configuration `keys`: the secrets that get the minion's
+    /// key accepted automatically, and the states to run at startup.
     ///
-    /// Fails with the name of an invalid key and the reason.
+    /// Fails with the name of an invalid configuration key and the reason.
     pub(super) fn from_keys(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
         let list =
             |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();

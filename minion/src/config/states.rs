@@ -8,9 +8,9 @@ use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Builds the settings for state runs from `keys`.
+/// Builds the settings for state runs from the configuration `keys`.
 ///
-/// Fails with the name of an invalid key and the reason.
+/// Fails with the name of an invalid configuration key and the reason.
 pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str, String)> {
     let local = match keys.file_client.as_deref() {
         None | Some("remote") => false,
@@ -65,7 +65,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
                 .iter()
                 .map(parse_environment_roots)
                 .collect::<Result<_, _>>()
-                .map_err(|cause| (key, cause))?;
+                .map_err(|reason| (key, reason))?;
         }
     }
 
@@ -76,8 +76,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     Ok(settings)
 }
 
-/// Returns the paths that are configured for `key`, to which symbolic links may point. Fails if a
-/// path is relative.
+/// Returns the `configured` paths to which symbolic links may point. Fails, naming the
+/// configuration key `key`, if a path is relative.
 fn link_targets(
     key: &'static str,
     configured: Option<&[PathBuf]>,

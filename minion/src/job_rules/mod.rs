@@ -50,7 +50,7 @@ const PURE_RUNNING_MAX: usize = 256;
 pub enum Action {
     /// Writes these entries to the journal on disk, before any later action is performed.
     Journal(Vec<Entry>),
-    /// Starts the job in a supervisor process.
+    /// Starts the job in a supervisor, a separate process that runs one job and outlives the agent.
     Start(Box<Job>),
     /// Runs the job inside the agent itself. The job is already in the journal.
     RunInAgent(Box<Job>),
@@ -58,15 +58,16 @@ pub enum Action {
     RunPure(Box<Job>),
     /// Reports to the masters that the minion has accepted the job.
     Accept(JobId),
-    /// Requests the masters to confirm this minion's slot in a batched job, and repeats the request
-    /// until they reply.
+    /// Asks the masters to confirm this minion's slot in a batched job (its permission to run now),
+    /// and repeats the request until they reply.
     Claim(JobId),
-    /// Writes to the outbox the outcome of a job that is in the journal but will not start.
+    /// Writes the outcome of a job that is in the journal but will not start to the outbox, the
+    /// on-disk queue of outcomes for the masters.
     Conclude(JobId, Box<Outcome>),
-    /// Sends the masters an outcome that is held only in memory, not in the outbox.
+    /// Sends the masters an outcome that is held only in memory, not in the on-disk outbox.
     SendOutcome(JobId, Box<Outcome>),
-    /// Ignores the offer, and the agent reports the reason. The job id is `None` if the offer could
-    /// not be decoded.
+    /// Ignores the offered job and reports the reason. The job id is `None` if the offer could not
+    /// be decoded.
     Ignore(Option<JobId>, IgnoreReason),
 }
 
@@ -92,8 +93,9 @@ pub enum IgnoreReason {
     /// ran.
     #[error("it is too old to tell whether it ran here before")]
     TooOld,
-    /// The journal was damaged. No keepalive has provided the cluster time since, so the minion
-    /// cannot yet tell new jobs from jobs that may have run.
+    /// The job journal was damaged, so it is unknown which jobs have run. Only jobs created after
+    /// the damage are safe to start, and to recognize them the minion needs the cluster time from a
+    /// master's next keepalive.
     #[error("the journal was damaged, and no keepalive has said what time it is")]
     JournalLost,
     /// Too many pure jobs (jobs without side effects) are running. The field is their number.
@@ -114,8 +116,8 @@ pub struct JobCapacity {
 pub struct Rules {
     /// The masters whose signatures on jobs the minion trusts.
     pub trust: Trust,
-    /// The settings of the Salt bridge and of shadow mode, which affect the jobs that the minion
-    /// takes.
+    /// The settings of the Salt bridge, which runs functions through an installed Salt, and of
+    /// shadow mode, in which the minion refuses jobs that change the host.
     pub salt: SaltSettings,
     /// The minion's number in the cluster, or `None` while its key is not accepted.
     ordinal: Option<Ordinal>,
@@ -162,11 +164,11 @@ impl Rules {
         self.ordinal = ordinal;
     }
 
-    /// Records the cluster time from a verified keepalive, and forgets jobs that no master can
-    /// offer any more.
+    /// Records the cluster time from a master's verified keepalive, and forgets jobs that no master
+    /// can offer any more.
     ///
-    /// If the journal was damaged, this instead returns a journal entry that makes it usable again.
-    /// Jobs that were opened before this time will never start.
+    /// If the job journal was damaged, this instead returns a journal entry that makes it usable
+    /// again. That entry bars all jobs created before this time, because they may already have run.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
         self.time = self.time.max(time);
         if self.ledger.is_lost() {
@@ -212,7 +214,14 @@ impl Rules {
     }
 
     /// Decides what to do with an offered job that is verified, targets this minion and has not
-    /// expired.
+    /// expired. Returns the actions to perform, in order.
+    ///
+    /// A job with side effects must start at most once, so it is first written to the on-disk
+    /// journal. `self.ledger` is that journal's content in memory. A pure job has no side effects
+    /// and needs no entry.
+    ///
+    /// `Accept` tells the masters that the minion has taken the job. `Claim` asks them to confirm
+    /// the minion's slot in a batch before the job starts.
     fn decide(&mut self, job: Job, capacity: &JobCapacity) -> Vec<Action> {
         let jid = job.jid;
 
@@ -226,7 +235,8 @@ impl Rules {
         let catalog_entry = catalog::find(&job.function);
 
         // An unknown function just fails, without side effects, so it counts as pure. That does not
-        // hold if the Salt bridge runs it, or if the job is already in the journal.
+        // hold if it is passed on to stock Salt (the bridge), or if the job is already in the
+        // journal.
         let may_have_effects =
             policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
 
@@ -256,7 +266,8 @@ impl Rules {
             None => {}
         }
 
-        // The job is new. Refuse it if the minion has no capacity or if shadow mode forbids it.
+        // The job is new. Refuse it if the minion has no capacity, or if it is in shadow mode
+        // (which forbids changes to the host).
         let opened = job.opened;
         let expires = job.expires();
         let refusal = capacity

@@ -21,10 +21,10 @@ use saltern_wire::job::{Job, Outcome, OutcomeKind};
 use saltern_wire::{JobId, Value};
 
 impl Rules {
-    /// Decides what to do with the batched job `jid`, now that the masters have answered the claim
-    /// of its slot.
+    /// Decides what to do with the batched job `jid`, now that the masters have replied to this
+    /// minion's claim of a slot (its permission to run the job now).
     ///
-    /// Returns no action unless the job still waits for that answer.
+    /// Returns no action unless the job still waits for that reply.
     pub fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) -> Vec<Action> {
         if !matches!(self.ledger.get(jid), Some(LedgerStatus::Claimed { .. })) {
             return Vec::new();
@@ -51,11 +51,11 @@ impl Rules {
         vec![Action::Journal(vec![entry]), action]
     }
 
-    /// Verifies the signed job in a slot confirmation and returns it. Fails with the reason why the
-    /// job must not start.
+    /// Verifies the signed job that the masters sent with their permission to start the batched job
+    /// `jid`, and returns it. Fails with the reason why the job must not start.
     ///
-    /// The checks of the offer are repeated because the agent may have restarted since, with
-    /// another version or configuration.
+    /// The job was already checked when it was offered, but the agent may have restarted since,
+    /// with another version or configuration.
     fn check_confirmed(&self, jid: JobId, signed: &Signed<Job>) -> Result<Job, String> {
         let peeked = signed.decode_unverified().map_err(|error| error.to_string())?;
         let job = self
@@ -83,8 +83,9 @@ impl Rules {
     }
 }
 
-/// Builds the outcome of a batched job that holds a slot but will not start. The outcome is a
-/// failure rather than a refusal, because a refusal does not free a confirmed slot.
+/// Builds the outcome of a batched job that the masters have allowed to run but that will not
+/// start. The outcome is a failure rather than a refusal, because a refusal would not free the
+/// minion's slot in the batch.
 fn not_started(reason: &str) -> Outcome {
     let value = Value::String(format!("The job was not started: {reason}"));
     Outcome { kind: OutcomeKind::Finished, success: false, retcode: 1, value, duration_ms: 0 }

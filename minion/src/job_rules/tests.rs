@@ -84,6 +84,8 @@ fn a_pure_job_runs_without_a_journal_and_once_per_process() {
     assert!(rules.ledger().is_empty());
 }
 
+/// A minion runs a job only if a master of its own cluster has signed it, and only if the job
+/// targets this minion and has not expired.
 #[test]
 fn only_genuine_jobs_for_this_minion_run() {
     let mut other_cluster = job(1, "cmd.run");
@@ -156,10 +158,15 @@ fn jobs_signed_by_a_removed_master_are_rejected() {
     assert!(rules.trust.handle_master_list(forged.public_key(), &master_list(9, 9, &[1])).is_err());
 }
 
+/// A cluster that is restored from a backup has a new id and a higher generation, but the same CA.
+/// A minion switches to its master list, and from then on rejects the old cluster.
 #[test]
 fn a_minion_follows_a_restored_cluster_and_never_returns_to_the_old_one() {
     let mut rules = rules();
     let successor = ClusterId::from_bytes([8; 16]);
+
+    // Builds the master list of a restored cluster that names the clusters in `succeeds` as its
+    // predecessors.
     let restored = |generation, succeeds| {
         let signed = master_list(generation, 1, &[7]);
         let listed = signed.verify(&ca().public_key()).expect("genuine").into_inner();
@@ -168,7 +175,7 @@ fn a_minion_follows_a_restored_cluster_and_never_returns_to_the_old_one() {
 
     // A new cluster is rejected unless it names the old one as its predecessor and has a higher
     // generation.
-    let former = rules.trust.master_list().expect("there is one").cluster;
+    let former = rules.trust.master_list().expect("the minion has a master list").cluster;
     for invalid_list in [restored(4, vec![]), restored(3, vec![former])] {
         assert!(rules.trust.handle_master_list(ca().public_key(), &invalid_list).is_err());
     }
@@ -211,8 +218,9 @@ fn a_job_that_cannot_be_journalled_is_refused_permanently_with_the_reason() {
     let first = offer(&job(1, "cmd.run"), &master(1));
     let actions = rules.handle_offer(&first, &JobCapacity::default());
     let [Action::Journal(entries), ..] = &actions[..] else { panic!("{actions:?}") };
-    let answers = rules.handle_unwritable(entries, "/data/journal: No space left on device");
-    for actions in [answers, rules.handle_offer(&first, &JobCapacity::default())] {
+    let failure_actions =
+        rules.handle_unwritable(entries, "/data/journal: No space left on device");
+    for actions in [failure_actions, rules.handle_offer(&first, &JobCapacity::default())] {
         let [Action::SendOutcome(_, outcome)] = &actions[..] else { panic!("{actions:?}") };
         assert_eq!(outcome.kind, OutcomeKind::Refused);
         assert!(outcome.value.to_string().contains("No space left on device"), "{outcome:?}");
@@ -220,14 +228,14 @@ fn a_job_that_cannot_be_journalled_is_refused_permanently_with_the_reason() {
 
     assert!(
         rules.ledger().entries().iter().any(|entry| matches!(entry, Entry::Refused { .. })),
-        "the next write has it"
+        "the refusal must be in the ledger for the next journal write"
     );
     assert_eq!(
         count_starts(
             &rules.handle_offer(&offer(&job(2, "cmd.run"), &master(1)), &JobCapacity::default())
         ),
         1,
-        "the next is taken"
+        "the next job must start"
     );
 }
 

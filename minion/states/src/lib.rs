@@ -6,7 +6,7 @@
 //!   assess     reports how a Salt tree would behave under Saltern, without running it
 //!   files      reads the masters' state tree, and caches it on disk
 //!   masters    lets a running function send requests to the masters through the agent
-//!   policy     decides which calls the bridge and shadow mode allow
+//!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
 //!   secrets    remembers the secrets that this minion was given, so that results can mask them
 //!   settings   the configuration of all this, as plain values
 //! ```

@@ -40,11 +40,12 @@ pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<Stri
     })
 }
 
-/// Returns whether a minion in shadow mode may run `call`.
+/// Returns whether a minion in shadow mode, which must not change its host, may run `call`.
 fn is_allowed_in_shadow(call: &Invocation) -> bool {
     let Some(entry) = catalog::find(&call.function) else { return false };
 
-    // A nested call may be any command, and `test=True` does not stop it.
+    // Reject a call whose arguments contain another call. That may be any command, and `test=True`
+    // does not stop it.
     if !call.nested().is_empty() {
         return false;
     }

@@ -30,7 +30,8 @@ const FILE: &str = "secrets.sealed";
 /// The name of the lock file that serializes updates of the secrets file.
 const LOCK_FILE: &str = "secrets.lock";
 
-/// The label that is authenticated together with the file's encrypted content.
+/// The label that is authenticated together with the encrypted content of the secrets file, so that
+/// data encrypted for another purpose is rejected.
 const CONTEXT: &str = "known secrets";
 
 /// The maximum total size of the stored secrets, in bytes. The size is limited because every job
@@ -42,9 +43,9 @@ const STORED_BYTES_MAX: usize = 256 << 10;
 pub struct KnownSecrets {
     secrets: Secrets,
     dir: MinionDataDir,
-    /// The encryption key of the secrets file, derived on first use. It is `None` if the data
-    /// directory has no identity, as for a simulated minion in a swarm. Nothing is stored in that
-    /// case.
+    /// The encryption key of the secrets file, derived on first use from the minion's identity (its
+    /// private key). It is `None` if the data directory has no identity, as for the simulated
+    /// minions of a load test. Nothing is stored in that case.
     key: OnceLock<Option<[u8; 32]>>,
     /// The number of secrets that were in memory when they were last loaded or saved. A higher
     /// count means that some are not saved yet.

@@ -30,7 +30,8 @@ pub struct StateSettings {
     pub cache_bytes_max: u64,
     /// The remaining configuration keys, which templates see in `opts`.
     pub options: Map,
-    /// The settings for the bridge to stock Salt and for shadow mode.
+    /// The settings for running functions through stock Salt (the bridge), and for running
+    /// read-only next to a stock salt-minion (shadow mode).
     #[serde(default)]
     pub salt: SaltSettings,
 }
@@ -56,7 +57,8 @@ impl Default for StateSettings {
 pub struct SaltSettings {
     /// Whether stock Salt runs the functions and states that are not built in (`salt_bridge`).
     pub bridge: bool,
-    /// The Salt installation that the bridge starts, and the limits of its process.
+    /// The Salt installation to start for functions and states that are not built in, and the
+    /// limits of its process.
     pub process: saltern_bridge::Settings,
     /// Whether the minion is in shadow mode (`shadow`). In that mode a stock salt-minion manages
     /// the host, and this minion makes no changes.

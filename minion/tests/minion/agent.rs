@@ -37,7 +37,7 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(cluster.state().attaches, 1, "it stays");
+    assert_eq!(cluster.state().attaches, 1, "the minion must keep its first session");
     assert!(cluster.state().returns.is_empty(), "nothing runs before the key is accepted");
 
     // Once the key is accepted, the minion runs the job and reports its grains.
@@ -107,13 +107,15 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     wait_until_ready(&minion).await;
 
-    // A small return is sent even though the master grants no credit (bytes that it may send).
+    // Credit is the number of bytes that a master allows the minion to send. A small return is sent
+    // even with zero credit.
     master.send(ToMinion::Credit { bytes: 0 });
     let small = cluster.job("test.ping", vec![]);
     master.offer(&small, &master.identity);
     assert!(cluster.outcome(small.jid).await.success);
-    assert!(cluster.state().credit_requests.is_empty(), "it fits the window");
+    assert!(cluster.state().credit_requests.is_empty(), "a small return needs no credit");
 
+    // The command below prints three million `x` characters.
     // For a large return, the minion must request credit, which it gets 1 MiB at a time.
     let mut large = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
     large.keywords.insert("timeout".into(), json!(60));
@@ -130,12 +132,14 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
             state.credit_requests
         );
         assert!(state.credit_requests.len() < 10, "{:?}", state.credit_requests);
-        assert_eq!(state.overdrawn, 0, "nothing went that was not given");
+        assert_eq!(state.overdrawn, 0, "the minion sent more bytes than it had credit for");
     }
 
     minion.stop().await;
 }
 
+/// When its master stops responding without closing the connection, a minion moves to another
+/// master. The running job returns there, exactly once.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     let mut cluster = FakeCluster::new(&[1, 2]);
@@ -290,6 +294,8 @@ async fn a_minion_never_attaches_to_a_master_of_another_ca() {
     minion.stop().await;
 }
 
+/// The master list is the CA-signed list of the cluster's masters. A minion leaves a master that is
+/// no longer on it, rejects that master's jobs, and does not connect to it again.
 #[tokio::test(start_paused = true)]
 async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed() {
     let mut cluster = FakeCluster::new(&[1, 2]);
@@ -298,7 +304,7 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     wait_until_ready(&minion).await;
 
-    // Remove master 1 from the master list. The minion moves to master 2.
+    // Publish generation 1, version 2 of the list, without master 1. The minion moves to master 2.
     cluster.publish_master_list(1, 2, &[2]);
     let moved = minion.wait_for(|status| {
         status.attached.as_ref().is_some_and(|attached| attached.master == MasterId(2))
@@ -315,7 +321,7 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     cluster.outcome(good.jid).await;
     assert!(
         !cluster.state().returns.contains_key(&job.jid),
-        "its signature is worth nothing any more"
+        "a job signed by the removed master must not run"
     );
 
     masters[1].kill();
@@ -345,7 +351,7 @@ async fn a_rejected_minion_backs_off_and_enrols_again_once_its_key_is_deleted() 
 
     let before = cluster.state().attaches;
     tokio::time::sleep(Duration::from_secs(9)).await;
-    assert_eq!(cluster.state().attaches, before, "it does not hammer");
+    assert_eq!(cluster.state().attaches, before, "the minion must wait before it reconnects");
 
     cluster.key_status.send_replace(KeyStatus::Pending);
     minion.wait_for(|status| status.key_status == Some(KeyStatus::Pending)).await.expect("running");
@@ -380,6 +386,8 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     minion.stop().await;
 }
 
+/// Follows mine values through startup, `mine.send`, a failover and `mine.flush`. The fake masters
+/// store each value as `(version stamp, value)`.
 #[tokio::test(start_paused = true)]
 async fn the_mine_is_filled_automatically_and_by_mine_send_and_survives_a_failover() {
     let mut cluster = FakeCluster::new(&[1, 2]);
@@ -411,7 +419,7 @@ async fn the_mine_is_filled_automatically_and_by_mine_send_and_survives_a_failov
     masters[first_index].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
 
-    // After a failover, a new value replaces the old one and has a later stamp.
+    // After a failover, a new value replaces the old one and has a later version stamp.
     let stamp = cluster.state().mine["test.echo"].0;
     masters[first_index].kill();
     minion
@@ -479,8 +487,8 @@ async fn running_jobs_can_be_found_and_killed() {
 
     let find = cluster.job("saltutil.find_job", vec![json!(long_job.jid)]);
     master.offer(&find, &master.identity);
-    let found = cluster.outcome(find.jid).await.value;
-    assert_eq!((&found["fun"], &found["jid"]), (&json!("test.sleep"), &json!(long_job.jid)));
+    let job_info = cluster.outcome(find.jid).await.value;
+    assert_eq!((&job_info["fun"], &job_info["jid"]), (&json!("test.sleep"), &json!(long_job.jid)));
 
     let kill = cluster.job("saltutil.kill_job", vec![json!(long_job.jid)]);
     master.offer(&kill, &master.identity);

@@ -9,8 +9,9 @@ use saltern_wire::session::{CallResponse, KeyStatus, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
-/// Offers the minion a batched `test.echo` job and returns the job. Waits until the minion has
-/// claimed its slot twice, because the masters neither confirm nor deny the claim.
+/// Offers the minion a batched `test.echo` job and returns the job. The fake masters do not grant
+/// the minion's request to run it (its claim of a slot), so this waits until the minion has
+/// repeated the request.
 async fn offer_batched(
     cluster: &mut FakeCluster,
     master: &Master,

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
+/// A well-formed value for `ca_fingerprint`.
 const PIN: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 
 /// Returns a command for the program, without any inherited `SALTERN_*` variables.
@@ -43,6 +44,8 @@ fn an_invalid_configuration_exits_with_78_and_one_error_line() {
     let data = root.path().join("data");
     let valid =
         format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
+
+    // Each configuration has one mistake. The exit code 78 is `EX_CONFIG`.
     for (yaml, expect) in [
         (format!("{valid}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
         (valid.replace("localhost", "'a b'"), "\"a b\" is not an address"),
@@ -127,6 +130,7 @@ fn call(arguments: &[&str]) -> (Value, i32) {
 
 #[test]
 fn functions_return_values_in_salts_format() {
+    // `call` returns the function's value and the program's exit code.
     assert_eq!(call(&["test.ping"]), (json!(true), 0));
     assert_eq!(call(&["test.echo", "hi there"]), (json!("hi there"), 0));
     assert_eq!(call(&["test.arg", "1", "a=b"]), (json!({"args": [1], "kwargs": {"a": "b"}}), 0));
@@ -208,6 +212,8 @@ fn cmd_run_honours_its_arguments() {
     assert!(code == 1 && text.to_string().contains("cmd is empty"), "{text}");
 }
 
+/// A timeout of `cmd.run` kills the command's children too, even one that ignores SIGTERM. The
+/// output so far is still returned.
 #[tokio::test]
 async fn a_timeout_kills_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a directory");

@@ -86,6 +86,8 @@ async fn wait_until_idle(minion: &AgentHandle) {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
+/// A minion records each job with side effects in its journal file before starting it. If that
+/// write fails, the job is refused, and stays refused after the disk has recovered.
 #[tokio::test(start_paused = true)]
 async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recovers_by_itself() {
     for kind in [
@@ -141,6 +143,8 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
     }
 }
 
+/// The outbox is the directory that holds job outcomes until the masters have committed them. While
+/// it cannot be written, the agent (the minion's main process) keeps an outcome in memory.
 #[tokio::test(start_paused = true)]
 async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_restart() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -165,9 +169,9 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(
         !cluster.state().returns.contains_key(&agent_job.jid),
-        "it is not on disk, so no master hears of it"
+        "an outcome must not be sent before it is on disk"
     );
-    assert_eq!(minion.status().running, 1, "it is kept");
+    assert_eq!(minion.status().running, 1, "the job must still count as running");
 
     // Once the disk works again, that outcome is sent and the outbox is emptied.
     disk.heal();
@@ -180,11 +184,13 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     };
     tokio::time::timeout(Duration::from_secs(10), emptied)
         .await
-        .expect("committed outcomes go without a restart");
+        .expect("committed outcomes are deleted without a restart");
     assert!(cluster.state().returns.values().all(|outcomes| outcomes.len() == 1));
     minion.stop().await;
 }
 
+/// An outcome's file in the outbox is deleted only after the journal, the minion's on-disk record
+/// of its jobs, says that the masters have committed the outcome.
 #[tokio::test(start_paused = true)]
 async fn a_committed_outcome_stays_on_disk_until_the_journal_is_writable() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -200,11 +206,11 @@ async fn a_committed_outcome_stays_on_disk_until_the_journal_is_writable() {
     master.offer(&job, &master.identity);
     minion.wait_for(|status| status.running == 1).await.expect("running");
     disk.fail_writes("journal", ErrorKind::ReadOnlyFilesystem);
-    assert!(cluster.outcome(job.jid).await.success, "its outcome needs no journal to travel");
+    assert!(cluster.outcome(job.jid).await.success, "sending an outcome needs no journal");
 
     tokio::time::sleep(Duration::from_secs(5)).await;
     let is_in_outbox = || root.path().join("outbox").join(job.jid.to_string()).exists();
-    assert!(is_in_outbox(), "what the journal does not call settled stays on disk");
+    assert!(is_in_outbox(), "the outcome must stay until the journal records its commit");
 
     disk.heal();
     let gone = async {
@@ -212,12 +218,13 @@ async fn a_committed_outcome_stays_on_disk_until_the_journal_is_writable() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), gone).await.expect("and goes then");
+    tokio::time::timeout(Duration::from_secs(10), gone).await.expect("the outcome is deleted");
     assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     minion.stop().await;
 }
 
-/// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
+/// Starts a minion that runs each job in a real child process (a supervisor), with its data in
+/// `root`. Waits until the minion is ready for jobs.
 async fn start_supervised_minion(cluster: &FakeCluster, root: &Path) -> AgentHandle {
     let dir = MinionDataDir::open(Arc::new(SystemDisk), root).expect("opens");
     let executor: Arc<dyn Executor> = Arc::new(SupervisedExecutor::new(PROGRAM, dir));
@@ -226,6 +233,9 @@ async fn start_supervised_minion(cluster: &FakeCluster, root: &Path) -> AgentHan
     minion
 }
 
+/// A supervisor is a separate process that runs one job and outlives the agent (the minion's main
+/// process). It keeps trying to write the result to the outbox directory, from which the agent
+/// sends it.
 #[tokio::test]
 async fn a_supervisor_holds_the_result_until_the_outbox_is_writable() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -287,6 +297,8 @@ async fn a_job_whose_start_marker_cannot_be_written_fails_without_running() {
     minion.stop().await;
 }
 
+/// Corrupts each file that a minion keeps about a job: the unsent outcome in the outbox, the start
+/// marker, the lock file, and the journal of accepted jobs.
 #[tokio::test]
 async fn after_corruption_of_any_file_no_job_starts_twice_and_each_has_an_outcome() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -315,7 +327,7 @@ async fn after_corruption_of_any_file_no_job_starts_twice_and_each_has_an_outcom
             "outbox" => root.path().join("outbox").join(job.jid.to_string()),
             other => root.path().join("jobs").join(format!("{}.{other}", job.jid)),
         };
-        let mut bytes = std::fs::read(&path).expect("there");
+        let mut bytes = std::fs::read(&path).expect("the file exists");
         let offset = bytes.len() * 3 / 4;
         match bytes.get_mut(offset) {
             Some(byte) => *byte ^= 0x10,
@@ -323,7 +335,7 @@ async fn after_corruption_of_any_file_no_job_starts_twice_and_each_has_an_outcom
             None => bytes.push(b'?'),
         }
 
-        std::fs::write(&path, &bytes).expect("bent");
+        std::fs::write(&path, &bytes).expect("the corrupted file is written");
 
         // After the restart, the real outcome arrives unless its own file was corrupted.
         cluster.state().call_error = None;
@@ -345,9 +357,8 @@ async fn after_corruption_of_any_file_no_job_starts_twice_and_each_has_an_outcom
             _ => None,
         };
         assert!(
-            saved_copy.is_none_or(
-                |saved_copy| std::fs::read(saved_copy).expect("kept for people") == bytes
-            ),
+            saved_copy
+                .is_none_or(|saved_copy| std::fs::read(saved_copy).expect("a saved copy") == bytes),
             "{name}"
         );
     }

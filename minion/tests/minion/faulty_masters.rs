@@ -25,8 +25,9 @@ async fn wait_until_subscribed(
     wait.await.expect("in time").expect("running").attached.expect("attached").master
 }
 
-/// Attaches a minion to one of two masters, and then gives that master `fault`. Returns the
-/// cluster, both masters, the minion and the id of the faulty master.
+/// Starts two fake masters and a minion with its data in `dir`, and then injects `fault` into the
+/// master that the minion connected to. Returns the cluster, both masters, the minion and the id of
+/// the faulty master.
 async fn attach_to_faulty_master(
     fault: MasterFault,
     dir: &std::path::Path,
@@ -61,7 +62,7 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
     tokio::time::sleep(Duration::from_secs(55)).await;
     assert!(
         cluster.state().attaches <= before + 1,
-        "it has seen both and stays: {}",
+        "the minion must try the other master at most once: {}",
         cluster.state().attaches - before
     );
 

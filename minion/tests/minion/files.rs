@@ -52,7 +52,7 @@ impl FakeFileMaster {
             dir.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
         }
 
-        // Wrap the directory in a root and a commit, as in a real revision.
+        // Wrap the directory in a root and a commit, as in a real revision of the file tree.
         let files = add(ObjectName::Path(String::new()), dir.to_object());
         let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
         let commit = add(
@@ -129,6 +129,8 @@ fn missing_files_are_fetched_in_one_request_and_an_unchanged_tree_in_none() {
     assert_eq!(objects_per_request(b"4"), [1, 1, 1, 1]);
 }
 
+/// Each fault corrupts the response of a fake master. Reading a file that does not exist must then
+/// fail with the paired message, instead of reporting the file as missing.
 #[test]
 fn a_wrong_response_is_an_error_rather_than_a_missing_file() {
     // The faults are an error, a missing part, a wrong size and wrong content.
@@ -184,6 +186,8 @@ fn the_next_call_resumes_a_broken_transfer_even_with_shorter_parts() {
     );
 }
 
+/// Several clients share one directory as their cache of the masters' files. The second argument of
+/// `remote` is the cache's size limit in bytes.
 #[test]
 fn calls_share_the_cache_and_do_not_evict_files_in_use() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -194,7 +198,7 @@ fn calls_share_the_cache_and_do_not_evict_files_in_use() {
     // This client allows a cache of zero bytes. It uses the cached file `b` and adds nothing
     // itself.
     let first = master.remote(dir.path(), 0);
-    let in_use = first.file("base", "b").expect("fetched").expect("there");
+    let in_use = first.file("base", "b").expect("fetched").expect("the file exists");
 
     // Four more clients read the large file at once. Its last part must be fetched only once.
     std::thread::scope(|scope| {
@@ -220,7 +224,7 @@ fn calls_share_the_cache_and_do_not_evict_files_in_use() {
     // The file `b` is evicted only when the last client is dropped.
     assert!(in_use.exists());
     drop(first);
-    assert!(!in_use.exists(), "the last call keeps the bound");
+    assert!(!in_use.exists(), "the last client must shrink the cache to its limit");
 }
 
 #[test]
@@ -243,6 +247,8 @@ fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
     assert_eq!(lengths.iter().sum::<usize>(), 2_000_000, "no byte is requested twice");
 }
 
+/// A job calls the agent (the minion's main process) over a Unix socket. If the agent dies before
+/// responding, the call is repeated only if running it twice is harmless.
 #[test]
 fn only_idempotent_calls_are_retried_after_the_agent_dies() {
     // The fake agent closes the first connection without a response, and serves the second.

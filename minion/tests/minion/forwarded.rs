@@ -31,7 +31,7 @@ struct ForwardingState {
     round_robin: BTreeMap<u16, usize>,
     /// Whether a firewall drops connections to the masters' broadcast (fan-out) ports.
     drops_fanout: bool,
-    /// The addresses at which a session was dialled, in order.
+    /// The addresses at which the minion tried to open a session, in order.
     dialled: Vec<Address>,
 }
 
@@ -45,9 +45,12 @@ impl ForwardingNetwork {
             _ if port == 4505 && state.drops_fanout => return None,
             "gw" if address.port() > 10_000 => address.port() / 10_000,
             "lb" => {
-                let turn =
-                    *state.round_robin.entry(port).and_modify(|turn| *turn += 1).or_default();
-                state.pool[turn % state.pool.len()]
+                let position = *state
+                    .round_robin
+                    .entry(port)
+                    .and_modify(|position| *position += 1)
+                    .or_default();
+                state.pool[position % state.pool.len()]
             }
             _ => return None,
         };
@@ -107,12 +110,13 @@ impl ForwardingFixture {
             vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await];
         let state =
             Mutex::new(ForwardingState { pool: vec![1, 2, 3], ..ForwardingState::default() });
-        let outside = Arc::new(ForwardingNetwork { inner: cluster.io().transport, state });
-        Self { cluster, masters, network: outside, dir: tempfile::tempdir().expect("a directory") }
+        let network = Arc::new(ForwardingNetwork { inner: cluster.io().transport, state });
+        Self { cluster, masters, network, dir: tempfile::tempdir().expect("a directory") }
     }
 
     /// Starts the minion with `addresses` as its masters. The broadcast port for each address is
-    /// its session port minus one.
+    /// its session port minus one. With `standby`, the minion also keeps a spare session with a
+    /// second master.
     fn start(&self, addresses: &[&str], standby: bool) -> AgentHandle {
         let mut config = self.cluster.config(self.dir.path(), &[]);
         config.masters = addresses.iter().map(|text| text.parse().expect("an address")).collect();
@@ -265,6 +269,9 @@ async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
     minion.stop().await;
 }
 
+/// The fanout is the port on which a master broadcasts to its minions. If a firewall blocks it, the
+/// minion works through its session alone. The number passed to `wait_for_status` is a timeout in
+/// seconds.
 #[tokio::test(start_paused = true)]
 async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
     let mut fixture = ForwardingFixture::new().await;

@@ -24,7 +24,8 @@ impl MinionProcess {
     }
 
     /// Starts a minion process with its files in `root`. `faults` is the value of `SALTERN_FAULTS`,
-    /// which injects faults into the minion and its job supervisors.
+    /// such as `job.run.before=abort`, which injects faults into the minion and the child processes
+    /// that run its jobs.
     fn start_with_faults(cluster: &FakeCluster, root: &Path, faults: &str) -> Self {
         let config = cluster.config(root, &[1]);
         let yaml = format!(
@@ -76,11 +77,12 @@ impl Drop for MinionProcess {
     }
 }
 
-/// Returns the PID of the supervisor process of job `jid`, or `None` if the job has not started.
+/// Returns the PID of the process that runs job `jid` (its supervisor), or `None` if the job has
+/// not started. `root` is the minion's test directory.
 fn supervisor_of(root: &Path, jid: JobId) -> Option<Pid> {
     let dir = MinionDataDir::at(Arc::new(SystemDisk), root.join("data"));
-    let work: JobSpec = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
-    Pid::from_raw(i32::try_from(work.pid).ok()?)
+    let spec: JobSpec = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
+    Pid::from_raw(i32::try_from(spec.pid).ok()?)
 }
 
 /// Offers a ping job repeatedly until the minion returns it, which shows that the minion is
@@ -97,6 +99,8 @@ async fn wait_until_responsive(cluster: &mut FakeCluster, master: &crate::common
     panic!("the minion never answered");
 }
 
+/// Each job runs in its own supervisor process. After the minion is killed, a job whose supervisor
+/// survived returns its real result. A job whose supervisor died too is reported as interrupted.
 #[tokio::test]
 async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     let mut cluster = FakeCluster::on_loopback(&[1]);
@@ -107,11 +111,11 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
 
     // Start two jobs. The first blocks until the file `gate` exists, and the second sleeps.
     let run_log = root.path().join("marks");
-    let gate = root.path().join("gate");
+    let release_file = root.path().join("gate");
     let command = format!(
         "echo start >> {}; while [ ! -e {} ]; do sleep 0.02; done; echo end",
         run_log.display(),
-        gate.display()
+        release_file.display()
     );
     let survives = cluster.job("cmd.run", vec![json!(command)]);
     let dies = cluster.job("test.sleep", vec![json!(600)]);
@@ -131,7 +135,7 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     minion.kill_9();
     kill_process(supervisor_of(root.path(), dies.jid).expect("started"), Signal::KILL)
         .expect("ours");
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&release_file, "").expect("written");
 
     // Restart the minion and offer both jobs again.
     let mut restarted = MinionProcess::start(&cluster, root.path());
@@ -157,9 +161,10 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     );
 }
 
-/// A test case for a crash at one fault point, with the results that are allowed afterwards.
+/// A test case for a crash at one fault point (a named place in the code where a test can inject a
+/// fault), with the results that are allowed afterwards.
 struct CrashCase {
-    /// The name of the fault point at which the process aborts.
+    /// The name of the place in the code at which the process aborts.
     point: &'static str,
     /// The allowed kinds of the job's outcome.
     kinds: &'static [OutcomeKind],
@@ -175,10 +180,15 @@ const fn crash_case(
     CrashCase { point, kinds, runs }
 }
 
+/// Aborts the agent (the minion's main process) or the job's supervisor process at each step of a
+/// job's life, and restarts the minion. The steps are: writing the journal, starting and running
+/// the job, and writing, sending and removing its outcome in the outbox.
 #[tokio::test]
 async fn a_crash_at_any_step_runs_a_job_at_most_once_and_reports_one_outcome() {
     use OutcomeKind::{Finished, Interrupted};
 
+    // Each case gives the place in the code at which the process aborts, the allowed kinds of
+    // outcome, and how often the job's command may have run.
     let cases = [
         // The job is not in the journal yet, so it runs when it is offered again.
         crash_case("journal.append.before", &[Finished], &[1]),
@@ -238,6 +248,8 @@ async fn a_crash_at_any_step_runs_a_job_at_most_once_and_reports_one_outcome() {
     }
 }
 
+/// Lowers the open-file limit of a running minion so that it can open nothing more. A job offered
+/// meanwhile fails with the reason, and does not run later either.
 #[tokio::test]
 async fn a_minion_out_of_file_descriptors_refuses_jobs_with_the_reason_and_recovers() {
     let mut cluster = FakeCluster::on_loopback(&[1]);
@@ -255,7 +267,7 @@ async fn a_minion_out_of_file_descriptors_refuses_jobs_with_the_reason_and_recov
         |number: &u64| !Path::new(&format!("/proc/{}/fd/{number}", minion.0.id())).exists();
     let mut lowest = u64::MAX;
     for _ in 0..50 {
-        lowest = lowest.min((0..).find(is_free).expect("there is an end"));
+        lowest = lowest.min((0..).find(is_free).expect("a free descriptor number"));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
@@ -277,7 +289,7 @@ async fn a_minion_out_of_file_descriptors_refuses_jobs_with_the_reason_and_recov
     }
 
     assert_eq!(cluster.outcome(taken.jid).await.value, json!("done"));
-    assert!(!root.path().join("marks").exists(), "what was refused never runs");
+    assert!(!root.path().join("marks").exists(), "a refused job must never run");
     assert_eq!(cluster.state().returns[&refused.jid].len(), 1);
 }
 
@@ -297,6 +309,9 @@ async fn an_idle_minion_is_small() {
     assert!(memory < 6 * 1024 * 1024, "{memory} bytes");
 }
 
+/// A state run has its own process, so it finishes even if the minion is killed and restarted. Also
+/// checks the messages of some calls that fail. `TMP` in a written file stands for the test's
+/// directory.
 #[tokio::test]
 async fn a_state_run_continues_through_kill_9_and_restart_of_the_minion() {
     let mut cluster = FakeCluster::on_loopback(&[1]);
@@ -363,6 +378,6 @@ async fn a_state_run_continues_through_kill_9_and_restart_of_the_minion() {
     let output = cluster.outcome(job.jid).await.value.to_string();
     assert!(
         output.contains("top.sls:1") && !output.contains("hunter2"),
-        "a job tells only where its pillar is wrong: {output}"
+        "a pillar error must give only its location: {output}"
     );
 }

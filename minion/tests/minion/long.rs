@@ -22,7 +22,8 @@ const PILLARS: [&str; 5] = [
     ".travis/test_pillars",
 ];
 
-/// Sends the JSON `questions` to stock Salt and returns its answers in the same order.
+/// Sends `questions`, which are JSON requests such as "render this SLS", to stock Salt and returns
+/// its results in the same order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
     assert!(
         Command::new(salt_reference_path("setup"))
@@ -45,7 +46,8 @@ fn ask_salt(questions: &[Value]) -> Vec<Value> {
     answers
 }
 
-/// The results of comparing our answers with Salt's for one kind of question.
+/// The results of comparing our state engine with stock Salt on one kind of operation, such as
+/// rendering.
 #[derive(Default)]
 struct Tally {
     equal: usize,
@@ -102,8 +104,8 @@ fn without_supervisord(mut low_state: Value) -> Value {
     low_state
 }
 
-/// Returns the JSON fields that all questions about the state tree `tree` share: its file roots,
-/// its pillar and a timeout.
+/// Returns the JSON fields that all comparison requests for the state tree `tree` share: its file
+/// roots, its pillar and a timeout.
 fn common_fields(tree: &Path) -> Value {
     let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
@@ -133,6 +135,7 @@ fn common_fields(tree: &Path) -> Value {
 /// Compares our engine with stock Salt on each SLS of `tree`. Returns three labelled tallies, for
 /// the rendered data, the low state and the text of managed templates.
 fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
+    // A question is a JSON request that both Salt and our engine can answer.
     let common = common_fields(tree);
     let question = |specific: Value| -> Value {
         [&common, &specific]
@@ -189,8 +192,9 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
     ]
 }
 
-/// Runs `questions` in our engine and compares the results with `salt_answers`, item by item. The
-/// items are listed under `input_key` in a question and under `output_key` in an answer.
+/// Runs `questions`, which are JSON requests such as "render these SLS files", in our engine and
+/// compares the results with `salt_answers`, item by item. The items are listed under `input_key`
+/// in a question and under `output_key` in an answer.
 fn tally(questions: &[Value], salt_answers: &[Value], input_key: &str, output_key: &str) -> Tally {
     let mut tally = Tally::default();
     for (question, salt) in questions.iter().zip(salt_answers) {
@@ -255,14 +259,16 @@ fn random_sls() -> impl Strategy<Value = String> {
         json!({"unless": "true"}),
     ];
 
-    // Each requisite has a kind and the distances to its target states. An index beyond `extras`
-    // means no extra argument.
+    /// A requisite's kind, and the distances to its target states.
+    type Requisite<'a> = (&'a str, Vec<usize>);
+
+    // An index beyond `extras` means no extra argument.
     let requisites =
         vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
     let states = vec((functions, requisites, 0..15_usize), 20).prop_map(move |states| {
         let declare = |(index, (function, requisites, extra)): (
             usize,
-            &(&str, Vec<(&str, Vec<usize>)>, usize),
+            &(&str, Vec<Requisite<'_>>, usize),
         )| {
             let requisites = requisites.iter().map(|(kind, distances)| {
                 // Every state depends only on states with a lower index, which rules out cycles.
@@ -298,6 +304,9 @@ fn random_sls() -> impl Strategy<Value = String> {
     states.prop_shuffle().prop_map(|lines| lines.concat())
 }
 
+/// Applies 40 random SLS files in both stock Salt and our engine, every fourth as a dry run. A
+/// question is a JSON request that both can answer: `ask_salt` runs it in Salt, and `answer` in our
+/// engine.
 #[test]
 fn random_requisites_give_salts_order_and_results() {
     let mut runner = TestRunner::deterministic();
@@ -341,6 +350,9 @@ fn random_requisites_give_salts_order_and_results() {
     }
 }
 
+/// With `state_aggregate`, consecutive `pkg.installed` states share one run of apt. The state
+/// `one transaction` proves this by finding unzip and curl on one line of apt's history. bash is
+/// already installed, so it has no changes.
 #[test]
 fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes() {
     let tree = tempfile::tempdir().expect("a directory");
@@ -353,7 +365,7 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
                git: pkg.installed\n";
     std::fs::write(tree.path().join("a.sls"), sls).expect("written");
 
-    // Apply the SLS with aggregation on a throwaway machine.
+    // Apply the SLS with aggregation on a throwaway machine. Each `-m` mounts a directory in it.
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
     let mut machine = Command::new(salt_reference_path("machine"));
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));

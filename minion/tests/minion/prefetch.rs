@@ -155,8 +155,9 @@ fn a_run_with_a_missing_input_does_not_start_and_names_the_line() {
 
     // Collect the output of the runs that started anyway or failed with another message.
     let wrong = cases.into_iter().filter_map(|(state, expected_message)| {
-        let PrefetchRun { began, output: said, .. } = apply_state(state, &[]);
-        (began || !said.contains("run.sls:3") || !said.contains(expected_message)).then_some(said)
+        let PrefetchRun { began, output, .. } = apply_state(state, &[]);
+        (began || !output.contains("run.sls:3") || !output.contains(expected_message))
+            .then_some(output)
     });
     assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
 }
@@ -197,12 +198,12 @@ fn fallbacks_and_large_files_behind_a_condition_are_not_fetched() {
         ("file.managed: [source: 'salt://installer', replace: False]", "installer", true),
         ("file.managed: [source: 'salt://installer']", "installer", true),
     ] {
-        let PrefetchRun { retcode, output: said, fetched, .. } =
+        let PrefetchRun { retcode, output, fetched, .. } =
             apply_state(state, &[("installer", &installer)]);
         assert_eq!(
             (retcode, fetched.contains(&ObjectName::Path(file.into()))),
             (0, is_fetched),
-            "{said}"
+            "{output}"
         );
     }
 }

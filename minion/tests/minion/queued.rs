@@ -25,7 +25,7 @@ async fn a_starting_minion_stays_with_a_master_that_offers_hundreds_of_jobs() {
     master.offer(&last, &master.identity);
     assert!(
         cluster.outcome(last.jid).await.success,
-        "a dropped offer is taken when it comes again"
+        "a dropped offer must be accepted when it is repeated"
     );
     assert_eq!(cluster.state().attaches, 1);
     minion.stop().await;

@@ -18,6 +18,8 @@ async fn wait_until_ready(minion: &AgentHandle) {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
+/// Offers jobs that are forged, tampered with, expired, or from another cluster, master or
+/// generation. None may run, and `status.refusals` must count each under its reason.
 #[tokio::test(start_paused = true)]
 async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
     let mut cluster = FakeCluster::new(&[1, 2]);
@@ -25,7 +27,8 @@ async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     wait_until_ready(&minion).await;
-    cluster.publish_master_list(2, 5, &[1, 2]);
+    let (generation, version, older_version) = (2, 5, 1);
+    cluster.publish_master_list(generation, version, &[1, 2]);
 
     // Paused time advances only when all tasks are idle, so the minion has the new master list
     // before the first offer.
@@ -70,9 +73,10 @@ async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
 
     // An older master list must be rejected and counted too.
     cluster.outcome(good.jid).await;
-    cluster.publish_master_list(2, 1, &[1, 2]);
+    cluster.publish_master_list(generation, older_version, &[1, 2]);
 
-    let expect = [
+    // Only the offers of the attached master arrive. Forged and tampered jobs share one reason.
+    let expected_counts = [
         ("job_signature", 6),
         ("job_of_other_cluster", 3),
         ("job_of_unknown_master", 3),
@@ -101,16 +105,16 @@ async fn invalid_jobs_are_counted_by_reason_and_do_not_run() {
         };
 
         counts = outcome.value;
-        if expect.iter().all(|(reason, minimum)| count(&counts, reason) >= *minimum) {
+        if expected_counts.iter().all(|(reason, minimum)| count(&counts, reason) >= *minimum) {
             break;
         }
     }
 
-    for (reason, expected_count) in expect {
+    for (reason, expected_count) in expected_counts {
         assert_eq!(count(&counts, reason), expected_count, "{reason}: {counts}");
     }
 
-    assert!(!dir.path().join("ran").exists(), "nothing of it ran");
-    assert_eq!(cluster.state().accepted.len(), 0, "nothing of it was taken");
+    assert!(!dir.path().join("ran").exists(), "no invalid job may run");
+    assert_eq!(cluster.state().accepted.len(), 0, "no invalid job may be accepted");
     minion.stop().await;
 }

@@ -9,7 +9,8 @@ use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
-/// Waits until the minion is accepted, is subscribed and has a standby session. Returns its status.
+/// Waits until the minion's key is accepted, it is subscribed to broadcasts, and it has a standby
+/// session with a second master. Returns its status.
 async fn wait_until_ready(minion: &AgentHandle) -> Status {
     let accepted = |status: &Status| matches!(status.key_status, Some(KeyStatus::Accepted { .. }));
     let wait =
@@ -43,6 +44,8 @@ async fn start_three_masters(cluster: &FakeCluster) -> Vec<Master> {
     vec![cluster.master(1).await, cluster.master(2).await, cluster.master(3).await]
 }
 
+/// Besides its primary session, a minion keeps an idle standby session with a second master. When
+/// the primary master dies, the standby takes over without a new handshake.
 #[tokio::test(start_paused = true)]
 async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in_flight() {
     let mut cluster = FakeCluster::new(&[1, 2, 3]);
@@ -68,8 +71,8 @@ async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in
     let after = wait_until_attached_to(&minion, standby).await;
     let downtime = clock.monotonic() - killed_at;
     assert!(downtime < Duration::from_millis(100), "{downtime:?}");
-    assert_eq!(cluster.state().attaches, attaches, "no handshake: it was there already");
-    assert!(after.standby.is_none(), "the next one comes later");
+    assert_eq!(cluster.state().attaches, attaches, "the takeover must not open a new session");
+    assert!(after.standby.is_none(), "a new standby session is opened only later");
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     assert_eq!(cluster.state().returns[&job.jid][0].1, standby);
@@ -130,6 +133,8 @@ async fn a_master_that_is_reported_dead_but_responds_is_kept() {
     minion.stop().await;
 }
 
+/// A minion that is told to move to another master is attached and subscribed to broadcasts
+/// throughout the move. The standby is the master with which it keeps a second, idle session.
 #[tokio::test(start_paused = true)]
 async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let mut cluster = FakeCluster::new(&[1, 2, 3]);
@@ -139,6 +144,7 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
+    // The three master ids add up to 6.
     let third = MasterId(6 - primary.0 - standby.0);
 
     // Count the status changes in which the minion has no working master.
@@ -168,9 +174,11 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.state().returns[&job.jid].len(), 1);
     minion.stop().await;
-    assert_eq!(gaps.await.expect("counted"), 0, "it worked through a master at every moment");
+    assert_eq!(gaps.await.expect("counted"), 0, "the minion must always have a working master");
 }
 
+/// If a move to another master cannot complete in time, the minion stays with its primary master.
+/// It also reopens its standby session, the idle second session that it keeps for failover.
 #[tokio::test(start_paused = true)]
 async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost() {
     let cluster = FakeCluster::new(&[1, 2, 3]);
@@ -180,6 +188,7 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     let before = wait_until_ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
+    // The three master ids add up to 6.
     let third = MasterId(6 - primary.0 - standby.0);
 
     // Request a move to a master that never grants its broadcasts.
@@ -201,11 +210,13 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     assert_eq!(
         standby_of(&wait_until_ready(&minion).await),
         standby,
-        "and it has a second session again"
+        "the minion must reopen its standby session"
     );
     minion.stop().await;
 }
 
+/// A minion is told to move to a busy master within 10 s. It moves if that master asks it to wait 4
+/// s, and gives up if the wait is 20 s.
 #[tokio::test(start_paused = true)]
 async fn a_move_to_a_master_with_a_queue_waits_for_its_slot_or_is_abandoned() {
     for (wait_ms, moves) in [(4_000, true), (20_000, false)] {
@@ -216,11 +227,13 @@ async fn a_move_to_a_master_with_a_queue_waits_for_its_slot_or_is_abandoned() {
         let before = wait_until_ready(&minion).await;
         let primary = primary_of(&before);
         let standby = standby_of(&before);
+        // The three master ids add up to 6.
         let third = MasterId(6 - primary.0 - standby.0);
         let ticket = Some(Ticket { number: 7, secret: [7; 16] });
 
-        // The third master turns the minion away with a queue slot. A minion that abandons the move
-        // and is told to move again must get the same slot again.
+        // The third master is busy and tells the minion to come back in `wait_ms` (a slot in its
+        // connection queue). A minion that abandons the move and is told to move again must get the
+        // same slot again.
         let slot_count = if moves { 1 } else { 2 };
         cluster.state().slots.extend(vec![(third, Slot { wait_ms, ticket }); slot_count]);
         let move_request =
@@ -234,7 +247,7 @@ async fn a_move_to_a_master_with_a_queue_waits_for_its_slot_or_is_abandoned() {
         assert_eq!(
             primary_of(&minion.status()),
             primary,
-            "it works through the old one while it waits"
+            "the minion must stay with the old master while it waits"
         );
 
         // The move completes only if the wait for the slot fits within the move's time limit.
@@ -256,7 +269,7 @@ async fn round_trip_times_are_reported_only_to_the_primary_master() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let primary = primary_of(&wait_until_ready(&minion).await);
-    cluster.wait_for("it to be told", |state| (state.round_trips.len() >= 3).then_some(())).await;
+    cluster.wait_for("three samples", |state| (state.round_trips.len() >= 3).then_some(())).await;
 
     // Wait long enough for pings on the standby session too.
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -286,6 +299,8 @@ async fn a_draining_master_is_left_for_the_second_session() {
     minion.stop().await;
 }
 
+/// To fail back is to return to the preferred master, here `home`. That master requests it over the
+/// standby session, the idle second session that a minion keeps for failover.
 #[tokio::test(start_paused = true)]
 async fn a_minion_fails_back_after_a_drain_but_not_after_an_operator_moved_it() {
     let cluster = FakeCluster::new(&[1, 2]);
@@ -293,6 +308,8 @@ async fn a_minion_fails_back_after_a_drain_but_not_after_an_operator_moved_it() 
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let home = primary_of(&wait_until_ready(&minion).await);
+
+    // The two master ids add up to 3.
     let other = MasterId(3 - home.0);
     let failback =
         ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
@@ -307,7 +324,7 @@ async fn a_minion_fails_back_after_a_drain_but_not_after_an_operator_moved_it() 
     wait_until_ready(&minion).await;
     let preferred = SessionRole::Standby { primary: other, preferred: true };
     cluster
-        .wait_for("the wish to go home", |state| {
+        .wait_for("a standby session with the preferred master", |state| {
             state.roles.contains(&(home, preferred)).then_some(())
         })
         .await;
@@ -337,6 +354,8 @@ async fn a_minion_fails_back_after_a_drain_but_not_after_an_operator_moved_it() 
     minion.stop().await;
 }
 
+/// A minion stores the list of masters that the cluster publishes. It therefore finds the cluster
+/// after a restart, even if all masters in its configuration are gone.
 #[tokio::test(start_paused = true)]
 async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configured_with() {
     let mut cluster = FakeCluster::new(&[1, 2]);

@@ -26,8 +26,8 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 async fn poll_until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let wait = async {
         loop {
-            if let Some(found) = probe() {
-                return found;
+            if let Some(value) = probe() {
+                return value;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -42,7 +42,8 @@ fn open_data_dir(root: &Path) -> MinionDataDir {
     MinionDataDir::open(Arc::new(SystemDisk), root).expect("opens")
 }
 
-/// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
+/// Starts a minion that runs each job in a real child process (a supervisor), and waits until it is
+/// ready for jobs.
 async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle {
     let executor: Arc<dyn Executor> =
         Arc::new(SupervisedExecutor::new(PROGRAM, open_data_dir(&config.data_dir)));
@@ -55,15 +56,15 @@ async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle {
     minion
 }
 
-/// Reads the marker that the supervisor of job `jid` writes when it starts. Returns `None` if there
-/// is none yet.
+/// Reads the marker file that the process running job `jid` writes when it starts. `root` is the
+/// minion's data directory. Returns `None` if there is no marker yet.
 fn read_start_marker(root: &Path, jid: JobId) -> Option<JobSpec> {
     let bytes = SystemDisk.read(&open_data_dir(root).job_started(jid), 1 << 20).ok()??;
     decode(&bytes).ok()
 }
 
-fn pid_of(work: &JobSpec) -> Pid {
-    Pid::from_raw(i32::try_from(work.pid).expect("a pid")).expect("a pid")
+fn pid_of(spec: &JobSpec) -> Pid {
+    Pid::from_raw(i32::try_from(spec.pid).expect("a pid")).expect("a pid")
 }
 
 /// Returns whether process `pid` has exited. A zombie counts as exited.
@@ -73,7 +74,7 @@ fn is_gone(pid: Pid) -> bool {
     test_kill_process(pid).is_err() || status.contains("State:\tZ") || status.is_empty()
 }
 
-/// Builds the input that a supervisor process needs to run `job`.
+/// Builds the standard input for `saltern-minion supervise`, the process that runs `job`.
 fn supervisor_input(job: &Job) -> JobSpec {
     JobSpec::from_job(job, &MinionId::new("web-1").expect("an id"), 1 << 20)
 }
@@ -86,8 +87,8 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     let minion = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
     let job = cluster.job("test.sleep", vec![json!(600)]);
     master.offer(&job, &master.identity);
-    let work = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
-    kill_process(pid_of(&work), Signal::KILL).expect("ours");
+    let spec = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
+    kill_process(pid_of(&spec), Signal::KILL).expect("ours");
     assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
 
     master.offer(&job, &master.identity);
@@ -98,6 +99,8 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     minion.stop().await;
 }
 
+/// Each job runs in a supervisor process of its own, so it continues while the agent (the minion's
+/// main process) restarts.
 #[tokio::test]
 async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -107,11 +110,11 @@ async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
 
     // Start a job that blocks until the file `gate` exists.
     let run_log = root.path().join("marks");
-    let gate = root.path().join("gate");
+    let release_file = root.path().join("gate");
     let command = format!(
         "echo start >> {0}; while [ ! -e {1} ]; do sleep 0.02; done; echo end",
         run_log.display(),
-        gate.display()
+        release_file.display()
     );
     let job = cluster.job("cmd.run", vec![json!(command)]);
     master.offer(&job, &master.identity);
@@ -120,11 +123,11 @@ async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
     // Restart the agent. The new agent finds the job running.
     first.stop().await;
     let second = start_minion(&cluster, cluster.config(root.path(), &[1])).await;
-    assert_eq!(second.status().running, 1, "it is looked after");
+    assert_eq!(second.status().running, 1, "the new agent must adopt the running job");
 
     // A repeated offer does not start the job again, and its result arrives.
     master.offer(&job, &master.identity);
-    std::fs::write(&gate, "").expect("written");
+    std::fs::write(&release_file, "").expect("written");
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("end")));
 
@@ -133,7 +136,7 @@ async fn a_job_outlives_its_agent_and_the_next_agent_sends_the_result() {
     assert_eq!(cluster.state().returns[&job.jid].len(), 1);
 
     let left = std::fs::read_dir(root.path().join("jobs")).expect("a directory").count();
-    assert_eq!(left, 0, "nothing is left of it");
+    assert_eq!(left, 0, "the job's files must be deleted");
     second.stop().await;
 }
 
@@ -154,15 +157,17 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
         input.display()
     );
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
-    let work = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
+    let spec = poll_until("the start", || read_start_marker(root.path(), job.jid)).await;
 
     parent.kill().expect("killed with -9");
     parent.wait().expect("reaped");
     poll_until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(()))
         .await;
-    poll_until("the supervisor's end", || is_gone(pid_of(&work)).then_some(())).await;
+    poll_until("the supervisor's end", || is_gone(pid_of(&spec)).then_some(())).await;
 }
 
+/// A supervisor is the process that runs one job. It refuses to start if the job was started
+/// before, or if the agent has already given the job up as interrupted.
 #[tokio::test]
 async fn a_late_or_second_supervisor_does_not_run_the_job() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -191,7 +196,7 @@ async fn a_late_or_second_supervisor_does_not_run_the_job() {
 
     // Once the executor has found a job without a supervisor, a late supervisor must not run it.
     let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", run_log.display()))]);
-    assert!(!executor.is_running(late.jid).expect("looked"));
+    assert!(!executor.is_running(late.jid).expect("the check succeeds"));
     let (success, stderr) = supervise(&late);
     assert!(!success && stderr.contains("was started before"), "{stderr}");
     assert!(!run_log.exists(), "it was declared interrupted, so it does not run");
@@ -225,6 +230,8 @@ async fn kill_job_ends_a_command_with_everything_it_started() {
     minion.stop().await;
 }
 
+/// A supervisor is the process that runs one job for the agent (the minion's main process). If it
+/// is killed, the agent must kill the job's remaining processes before reporting the outcome.
 #[tokio::test]
 async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_interrupted() {
     let mut cluster = FakeCluster::new(&[1]);
@@ -258,7 +265,7 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
             .split_whitespace()
             .map(|pid| Pid::from_raw(pid.parse().expect("a pid")).expect("a pid"))
             .collect();
-        let work = poll_until("the mark", || read_start_marker(root.path(), job.jid)).await;
+        let spec = poll_until("the mark", || read_start_marker(root.path(), job.jid)).await;
 
         let first = if agent_lives {
             Some(first)
@@ -269,12 +276,13 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
 
         // Kill the supervisor. If the agent was stopped, check that the orphans still run, and
         // restart it.
-        kill_process(pid_of(&work), Signal::KILL).expect("ours");
+        kill_process(pid_of(&spec), Signal::KILL).expect("ours");
         let minion = if let Some(first) = first {
             first
         } else {
             poll_until("a beat of the orphaned command", || {
                 let before = std::fs::metadata(&beats).ok()?.len();
+                #[expect(clippy::disallowed_methods, reason = "the condition cannot await")]
                 std::thread::sleep(Duration::from_millis(100));
                 (std::fs::metadata(&beats).ok()?.len() > before).then_some(())
             })
@@ -285,7 +293,7 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
         assert_eq!(cluster.outcome(job.jid).await.kind, OutcomeKind::Interrupted);
         assert!(
             pids.iter().all(|pid| is_gone(*pid)),
-            "they were ended before it was told: {pids:?}"
+            "the orphans must be dead before the outcome is reported: {pids:?}"
         );
         assert_eq!(cluster.state().returns[&job.jid].len(), 1);
         minion.stop().await;

@@ -2,8 +2,9 @@
 //! a service manager, and SIGHUP when the terminal closes.
 //!
 //! By default, each of them kills the process. Some commands must clean up first, because they hold
-//! a running job, a terminal, child processes, a partly written file or the faults of a drill. Such
-//! a command awaits [`termination_signal`] alongside its work, and then drops its resources. A
+//! a running job, a terminal, child processes, a partly written file or faults that they injected
+//! into a cluster. Such a command awaits [`termination_signal`] alongside its work, and then drops
+//! its resources. A process that was started with `nohup` keeps ignoring SIGHUP.
 //! process that was started with `nohup` keeps ignoring SIGHUP.
 
 use std::pin::Pin;

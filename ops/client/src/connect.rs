@@ -122,6 +122,8 @@ pub(crate) async fn send_stream(
     match server {
         Server::Unix(path) => {
             let stream = connect_with_timeout(UnixStream::connect(path)).await?;
+
+            // A plain Unix socket sends no token and demands no particular cluster CA.
             exchange(stream, api_request, upload, "localhost", None, &[]).await
         }
         Server::UnixWith { path, token, authorities } => {
@@ -137,8 +139,10 @@ pub(crate) async fn send_stream(
             .await
         }
         Server::Https { address, tls, token } => {
+            // Errors in this arm occur before any part of the request is sent.
+            let sent = false;
             let name = ServerName::try_from(address.host().to_owned())
-                .map_err(|_| unreachable("the host is not a name that TLS knows".into(), false))?;
+                .map_err(|_| unreachable("the host is not a name that TLS knows".into(), sent))?;
             let connector = tokio_rustls::TlsConnector::from(tls.clone());
             let open = async {
                 let stream = TcpStream::connect((address.host(), address.port())).await?;
@@ -150,7 +154,7 @@ pub(crate) async fn send_stream(
             // Instead of the token, send a proof of it that is valid only in this TLS session.
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
             let binding =
-                ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
+                ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), sent))?);
             let proof = token.as_ref().map(|token| token.header(&binding));
             exchange(stream, api_request, upload, &address.to_string(), proof, &[]).await
         }
@@ -178,6 +182,9 @@ async fn connect_with_timeout<S>(
 
 /// Sends `api_request` over the open `stream` and waits for the response headers. `upload`, if set,
 /// replaces the JSON body and removes the time limit.
+///
+/// `host` and `authorization` are the values of those headers. Unless `authorities` is empty, the
+/// master's cluster CA must have one of these fingerprints.
 async fn exchange<S>(
     stream: S,
     api_request: &ApiRequest,
@@ -193,8 +200,10 @@ where
     let request = build_http_request(api_request, host, authorization, authorities)?
         .map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
 
+    // `sent` tells the caller whether the request may have reached the server despite an error.
+    let sent = false;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| from_hyper_error(&error, false))?;
+    let (mut sender, connection) = handshake.map_err(|error| from_hyper_error(&error, sent))?;
 
     // Drive the connection in a task. Its error can be ignored, because `send_request` reports it
     // too.
@@ -202,21 +211,23 @@ where
         let _ = connection.await;
     }));
 
+    let sent = true;
     match tokio::time::timeout(timeout, sender.send_request(request)).await {
         Ok(Ok(response)) => {
             let (head, body) = response.into_parts();
             Ok(Reply { status: head.status, body, _connection: connection })
         }
-        Ok(Err(error)) => Err(from_hyper_error(&error, true)),
+        Ok(Err(error)) => Err(from_hyper_error(&error, sent)),
         Err(_) => Err(unreachable(
             format!("no answer within {} ms", FIRST_BYTE_TIMEOUT.as_millis()),
-            true,
+            sent,
         )),
     }
 }
 
-/// Builds the HTTP request for `api_request`. `authorization` is the value of that header, and
-/// `authorities` lists the CAs of which the master must have one.
+/// Builds the HTTP request for `api_request`. `host` and `authorization` are the values of those
+/// headers. Unless `authorities` is empty, a header demands that the master's cluster CA has one of
+/// these fingerprints.
 ///
 /// Fails if the target or a header value is invalid.
 fn build_http_request(
@@ -243,8 +254,8 @@ fn build_http_request(
     if let Some(request) = api_request.request {
         builder = builder.header(REQUEST_HEADER, request.to_string());
     }
-    if let Some(patience) = api_request.deadline {
-        builder = builder.header(DEADLINE_HEADER, patience.as_millis().max(1).to_string());
+    if let Some(deadline) = api_request.deadline {
+        builder = builder.header(DEADLINE_HEADER, deadline.as_millis().max(1).to_string());
     }
     if let Some(last_event) = &api_request.last_event {
         builder = builder.header("last-event-id", last_event);

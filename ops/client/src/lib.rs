@@ -386,7 +386,8 @@ impl Client {
         self.exchange(&api_request).await
     }
 
-    /// Sends `api_request` with failover, decodes the JSON response and records its revision.
+    /// Sends `api_request` with failover and decodes the JSON response. Records the response's Raft
+    /// log index, so that later reads never see older state.
     async fn exchange<T: DeserializeOwned>(
         &mut self,
         api_request: &ApiRequest,
@@ -400,8 +401,8 @@ impl Client {
         Ok(answer)
     }
 
-    /// Builds the path and query of a read. Adds the newest revision seen and the consistency flag
-    /// to `parameters`.
+    /// Builds the path and query of a read. Appends to `parameters` the newest Raft log index that
+    /// the client has seen, and `consistent=true` if reads must be confirmed by a majority.
     fn read_target(&self, path: &str, parameters: &str) -> String {
         let mut target = path.to_owned();
         let revision = if self.revision > LogIndex(0) {
@@ -453,13 +454,15 @@ impl Client {
                     tried.iter().filter(|(_, error)| error.may_have_written()).cloned().collect();
             }
 
+            // Try again only if that can help. Behind a load balancer (`may_be_balanced`), the next
+            // connection may reach another master.
             if !self.may_be_balanced && !tried.iter().any(|(_, error)| error.is_transient()) {
                 break;
             }
         }
 
-        // If any attempt of a write may have taken effect, its outcome is unknown, even if other
-        // attempts wrote nothing.
+        // Only writes have a request id. If any attempt of a write may have taken effect, its
+        // outcome is unknown, even if other attempts wrote nothing.
         Err(if api_request.request.is_some() && !maybe_written.is_empty() {
             summarize_errors(maybe_written, api_request.request)
         } else {
@@ -467,7 +470,8 @@ impl Client {
         })
     }
 
-    /// Calls `attempt` on each server at most once, until one succeeds or returns a final error.
+    /// Calls `attempt` on each server at most once, until one succeeds or returns an error that
+    /// every master would return.
     ///
     /// The next server is tried when an attempt fails or has been silent for [`HEDGE_AFTER`]. A
     /// silent attempt keeps running and may still finish first.
@@ -517,6 +521,8 @@ impl Client {
                     ));
                     return RoundResult::Failed(tried);
                 }
+
+                // No attempt has finished, so start one on the next server.
                 None => {}
             }
 
@@ -583,6 +589,7 @@ fn summarize_errors(
         return ClientError::Malformed { server: server.clone(), cause: cause.clone() };
     }
 
+    // Report missing permissions if they were the cause at every server.
     let forbidden =
         |error: &AttemptError| matches!(error, AttemptError::Unreachable { forbidden: true, .. });
     if !tried.is_empty() && tried.iter().all(|(_, error)| forbidden(error)) {

@@ -135,7 +135,7 @@ impl TimeProvider for FixedValidationTime {
     }
 }
 
-/// Returns whether `certificate` holds the ed25519 key with this fingerprint.
+/// Returns whether the ed25519 public key in `certificate` has this `fingerprint`.
 fn holds(certificate: &CertificateDer<'_>, fingerprint: Fingerprint) -> bool {
     fingerprint_of(certificate) == Some(fingerprint)
 }

@@ -31,19 +31,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The maximum time that a master may take to respond again after its planned downtime.
+/// The maximum time that a master may take to respond again after a drill has deliberately crashed,
+/// frozen or restarted it.
 const COMEBACK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The pause between two polls while waiting for a step to take effect or end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum time to wait for a fault to clear after its duration, for an undo to succeed, or for
-/// a rotated secret to reach all masters.
+/// The maximum time that a drill waits for the cluster to settle: for an injected fault to clear
+/// after its duration, for a change to be undone, or for a rotated secret to reach all masters.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The executor of a drill's steps, with the state that it needs to perform them safely.
+/// The executor of the steps of a drill (an exercise that injects faults into a real cluster). It
+/// tracks which masters are down and which changes must be undone.
 pub struct StepExecutor {
-    /// The handle for reaching the masters and recording notes.
+    /// The handle for reaching the masters and for recording the drill's actions and observations.
     pub watcher: ProbeContext,
     /// The masters that the drill has currently taken down or cut off.
     pub downed: DownedMasters,
@@ -70,8 +72,9 @@ impl StepExecutor {
         self.failure.lock().clone()
     }
 
-    /// Performs `steps` in order, each no earlier than its start time, and then waits until all
-    /// their faults have ended. If a step fails, records the failure and skips the remaining steps.
+    /// Performs a drill's `steps` in order, each no earlier than its start time, and then waits
+    /// until all the faults that they injected have ended. If a step fails, records the failure and
+    /// skips the remaining steps.
     pub async fn perform(&self, steps: &[Step]) {
         let began = self.watcher.elapsed_ms();
         let mut fault_tasks = JoinSet::new();
@@ -132,8 +135,9 @@ impl StepExecutor {
         }
     }
 
-    /// Marks `masters` as down. Fails if too few voters would remain, which can happen despite the
-    /// plan if a master from an earlier step has not come back yet.
+    /// Marks `masters` as taken down by the drill. Fails if too few Raft voters would remain.
+    /// Planning checks this too, but it can still happen if a master from an earlier step has not
+    /// come back yet.
     fn mark_down_if_safe(&self, masters: &[String]) -> Result<(), ClientError> {
         let already_down = self.downed.names();
         let all_down: BTreeSet<String> = already_down.iter().chain(masters).cloned().collect();
@@ -149,8 +153,9 @@ impl StepExecutor {
         Ok(())
     }
 
-    /// Crashes or freezes the step's masters. For each master, adds a task to `fault_tasks` that
-    /// waits until it responds again and then records the end of the fault.
+    /// Carries out a step of a drill (a planned fault test) that crashes or freezes masters. For
+    /// each master, adds a task to `fault_tasks` that waits until it responds again and then
+    /// records the end of the fault.
     async fn crash_or_freeze(
         &self,
         step: &Step,
@@ -232,6 +237,8 @@ impl StepExecutor {
             let timeout = Duration::from_millis(step.for_ms) + SETTLE_TIMEOUT;
             tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
 
+            // Poll each master until it responds and no longer lists the fault. Yields the time at
+            // which the last one did.
             let cleared =
                 async {
                     for (master_name, fault) in &step.faults {
@@ -267,6 +274,8 @@ impl StepExecutor {
             let from_ms = self.watcher.elapsed_ms();
             let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
             self.mark_down_if_safe(std::slice::from_ref(master_name))?;
+
+            // A restart has no duration, so pass the minimum of 1 ms.
             self.watcher.clients.send(master_name, &self.inject_request(fault, 1)).await?;
             let to_ms = wait_until_back(&self.watcher, master_name, Some(old_start_us)).await;
             self.downed.mark_up(std::slice::from_ref(master_name));
@@ -302,8 +311,8 @@ impl StepExecutor {
         Ok(())
     }
 
-    /// Transfers leadership to the step's first master, or lets the cluster choose if the step
-    /// names none.
+    /// Transfers Raft leadership to the first master that `step` names, or lets the cluster choose
+    /// if it names none.
     async fn transfer_leadership(&self, step: &Step) -> Result<(), ClientError> {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
         let from_ms = self.watcher.elapsed_ms();
@@ -341,7 +350,8 @@ impl StepExecutor {
         let down = self.downed.names();
         let renewal = self.pending_undos.renewal_request();
 
-        // A master that is down gets the undo list with its next lease renewal.
+        // A master that is down gets the list of undos later, when the drill next renews its lease
+        // there.
         let up: Vec<String> = self
             .watcher
             .clients
@@ -362,7 +372,8 @@ impl StepExecutor {
         Ok(())
     }
 
-    /// Drains the step's masters, waits for `duration`, and undrains them.
+    /// Drains the masters that `step` names, which moves their minions to other masters. Waits for
+    /// `duration`, and then lets them serve minions again.
     async fn drain(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let from_ms = self.watcher.elapsed_ms();
         for master in &step.masters {
@@ -396,7 +407,8 @@ impl StepExecutor {
         let request = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &empty_body);
         let target_epoch = with_request_timeout(REQUEST_TIMEOUT * 4, request).await?.value.wanted;
 
-        // Poll until the new epoch is in force and no master lacks it.
+        // Each rotation has a number, its epoch. Poll until the new epoch is in force and no master
+        // lacks its secrets.
         let distributed = async {
             loop {
                 let mut client = self.watcher.clients.any();
@@ -434,11 +446,12 @@ impl StepExecutor {
         Ok(())
     }
 
-    /// Rejects the key of the minion that the operator set aside for this, and accepts it again
-    /// after `duration`. In between, records whether any master still serves that minion or runs
-    /// jobs on it.
+    /// Rejects the key of the minion that the operator named with `--sacrifice`, and accepts it
+    /// again after `duration`. In between, records whether any master still serves that minion or
+    /// runs jobs on it.
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.sacrifice.clone() else {
+            // The operator did not pass `--sacrifice`.
             return Err(step_error("no minion is given up".into()));
         };
 
@@ -467,7 +480,8 @@ impl StepExecutor {
         )
         .await?;
 
-        // The two probes never finish by themselves, so the timeout is expected.
+        // For `duration`, watch for sessions of the minion and try to send it jobs. Neither task
+        // finishes by itself, so the timeout is expected.
         let at_ms = self.watcher.elapsed_ms();
         let watch = async {
             tokio::join!(
@@ -537,21 +551,22 @@ impl StepExecutor {
     }
 }
 
-/// Waits until the master responds again, whether or not it has a quorum. If `old_start_us` is set,
-/// the response must come from a process with another start time.
+/// Waits until the master responds again, whether or not it has a quorum. `old_start_us` is the
+/// start time of the process that was killed, if any. The response must then come from a newer
+/// process.
 ///
 /// Returns the time of the response in milliseconds since the drill began, or `None` on timeout.
 async fn wait_until_back(
-    watcher: &ProbeContext,
+    context: &ProbeContext,
     master_name: &str,
     old_start_us: Option<u64>,
 ) -> Option<u64> {
     let poll = async {
         loop {
-            if let Ok(view) = watcher.clients.view(master_name).await
+            if let Ok(view) = context.clients.view(master_name).await
                 && Some(view.started_us) != old_start_us
             {
-                return watcher.elapsed_ms();
+                return context.elapsed_ms();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for one request of a drill to one master.
+/// The timeout for one API request to one master during a drill (a fault-injection exercise).
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The masters that this program can reach, by name, from which it creates API clients.
@@ -66,7 +66,7 @@ impl MasterClients {
             return Err(ClientError::Unreachable { connected: false, tried });
         };
 
-        // Try the members that no given server turned out to be.
+        // Contact the cluster's members that were not reached through any of `servers`.
         if let Some(token) = token
             && let Ok(tls) = tls::client(&Trust::Fingerprint(status.ca_fingerprint))
         {
@@ -131,7 +131,8 @@ impl MasterClients {
         self.client_of(self.servers.values().cloned().collect())
     }
 
-    /// Sends a drill request to the master `name` and returns that master's drill status.
+    /// Sends a request that controls a drill, such as injecting a fault, to the master `name`.
+    /// Returns that master's drill status, including its active faults.
     ///
     /// Fails if the master refuses the request or does not respond in time.
     pub async fn send(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {

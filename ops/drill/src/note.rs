@@ -33,7 +33,7 @@ impl OperationOutcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobKind {
-    /// A `test.ping` to all canary minions, which measures the round-trip time.
+    /// A `test.ping` to all minions that receive test jobs, which measures the round-trip time.
     Ping,
     /// A job that appends its jid to a file on the minion, so that executions can be counted.
     Mark,
@@ -53,7 +53,7 @@ pub enum Phase {
     Undo,
     /// The drill waits for the cluster to become healthy again.
     Recovery,
-    /// The final state of every canary job is collected.
+    /// The final state of every test job is collected from the masters and the minions.
     Tally,
 }
 
@@ -108,7 +108,7 @@ pub enum Note {
         /// The description of the fault for the report.
         words: String,
     },
-    /// A canary write: a test write of a unique value to the replicated state.
+    /// A test write of a unique value to the replicated state.
     Write {
         /// The master that the write was sent to.
         master: String,
@@ -123,7 +123,7 @@ pub enum Note {
         /// The index of the write's log entry, if the write was acknowledged.
         entry: Option<u64>,
     },
-    /// A canary read: a consistent read of the value that the drill's test writes set.
+    /// A consistent test read of the value that the drill's test writes set.
     Read {
         /// The master that the read was sent to.
         master: String,
@@ -207,7 +207,8 @@ pub enum Note {
         at_ms: u64,
         /// The master whose disk was measured.
         master: String,
-        /// The free space as a percentage of the reserve that the master must keep free.
+        /// The free space as a percentage of the master's configured disk reserve. At 100, exactly
+        /// the reserve is free.
         percent: u64,
     },
     /// The deliberate rejection of a minion's key.
@@ -242,9 +243,9 @@ pub enum Note {
         /// The minions that did not return, each with the reason that the master has recorded.
         missing: Vec<(String, String)>,
     },
-    /// A canary minion's own record of how often it ran each job.
+    /// A minion's own record of how often it ran each of the drill's test jobs.
     Ran {
-        /// The canary minion.
+        /// The minion that ran the test jobs.
         minion: String,
         /// The number of executions, by jid.
         jobs: BTreeMap<String, u64>,

@@ -45,34 +45,34 @@ const MINIONS_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between two polls of an unfinished job.
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum time for which a canary job is polled. It is longer than the job's time to live, so
-/// that the job has started or expired by then.
+/// The maximum time for which a drill's test job is polled. It is longer than the job's time to
+/// live, so that the job has started or expired by then.
 const JOB_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The time for which unfinished canary jobs are still polled after the probes were stopped. It is
-/// long enough for them to start or expire.
+/// The time for which unfinished test jobs are still polled after the drill has stopped sending new
+/// ones. It is long enough for them to start or expire.
 const JOB_GRACE_PERIOD: Duration = Duration::from_secs(12);
 
-/// The time within which a minion must start a canary job, in milliseconds. It is longer than an
-/// election plus the minion's move to another master.
+/// The time within which a minion must start a drill's test job, in milliseconds. It is longer than
+/// an election plus the minion's reconnection to another master.
 const JOB_TTL_MS: u64 = 10_000;
 
-/// The state that all probes and steps of a drill share: the clients, the clock and the channel for
-/// notes.
+/// The state that the steps of a drill share with its probes (the background tasks that observe the
+/// cluster): the API clients, the clock, and the channel for recording observations.
 #[derive(Clone)]
 pub struct ProbeContext {
     /// The clients for the cluster's masters.
     pub clients: MasterClients,
     /// The id of this run of the drill.
     pub drill: String,
-    /// The channel to the drill's main loop. It is bounded, but that loop does little except
-    /// receive notes.
+    /// The channel that carries recorded actions and observations to the drill's main loop. It is
+    /// bounded, but that loop does little except receive from it.
     pub notes: mpsc::Sender<Note>,
     /// The clock that timestamps the notes.
     pub clock: Arc<dyn Clock>,
     /// The monotonic time at which the drill began.
     pub began: Duration,
-    /// The value of the newest canary write. Each write increments it to get a unique value.
+    /// The value of the drill's newest test write. Each write increments it to get a unique value.
     pub last_value: Arc<AtomicU64>,
     /// The token that stops all probes when it is cancelled.
     pub stop: CancellationToken,
@@ -96,7 +96,8 @@ impl ProbeContext {
         self.record(Note::Remark { at_ms: self.elapsed_ms(), words: text.into() }).await;
     }
 
-    /// Sleeps for `pause`. Returns `false` as soon as the probes are stopped, and `true` otherwise.
+    /// Sleeps for `pause`. Returns `false` as soon as the drill cancels its background tasks, and
+    /// `true` otherwise.
     async fn sleep_unless_stopped(&self, pause: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(pause) => true,
@@ -105,44 +106,46 @@ impl ProbeContext {
     }
 
     /// Sleeps until `interval` has passed since `since_ms`, a time in milliseconds since the drill
-    /// began. Returns `false` if the probes were stopped, and `true` if the caller should continue.
+    /// began. Returns `false` if the drill cancelled its background tasks, and `true` if the caller
+    /// should continue.
     async fn wait_for_next_round(&self, since_ms: u64, interval: Duration) -> bool {
         let elapsed = Duration::from_millis(self.elapsed_ms().saturating_sub(since_ms));
         self.sleep_unless_stopped(interval.saturating_sub(elapsed)).await
     }
 }
 
-/// Spawns all probes into `tasks`. Each master gets probes for writes, reads, the cluster status
+/// Spawns into `tasks` all probes, the background tasks that observe the cluster during a drill.
+/// `probes` gives their intervals. Each master gets probes for writes, reads, the cluster status
 /// and its minions. The two job probes run only if there are `canaries`, the minions that receive
 /// test jobs.
 pub fn start(
-    watcher: &ProbeContext,
+    context: &ProbeContext,
     probes: &Probes,
     canaries: &[String],
     tasks: &mut JoinSet<()>,
 ) {
-    for name in watcher.clients.names() {
+    for name in context.clients.names() {
         tasks.spawn(probe_writes(
-            watcher.clone(),
+            context.clone(),
             name.clone(),
             Duration::from_millis(probes.write_every_ms),
         ));
         tasks.spawn(probe_reads(
-            watcher.clone(),
+            context.clone(),
             name.clone(),
             Duration::from_millis(probes.read_every_ms),
         ));
-        tasks.spawn(probe_status(watcher.clone(), name.clone()));
-        tasks.spawn(probe_minions(watcher.clone(), name));
+        tasks.spawn(probe_status(context.clone(), name.clone()));
+        tasks.spawn(probe_minions(context.clone(), name));
     }
 
     if !canaries.is_empty() {
         tasks.spawn(probe_pings(
-            watcher.clone(),
+            context.clone(),
             canaries.to_vec(),
             Duration::from_millis(probes.ping_every_ms),
         ));
-        tasks.spawn(probe_marker_jobs(watcher.clone(), canaries.to_vec(), probes.clone()));
+        tasks.spawn(probe_marker_jobs(context.clone(), canaries.to_vec(), probes.clone()));
     }
 }
 
@@ -160,14 +163,14 @@ pub fn outcome_of_error(error: &ClientError) -> OperationOutcome {
     }
 }
 
-/// Sends a canary write with a new unique value to `master` at every `interval`, and records each
-/// outcome. Runs until the probes are stopped.
-async fn probe_writes(watcher: ProbeContext, master: String, interval: Duration) {
+/// Sends a test write with a new unique value to `master` at every `interval`, and records each
+/// outcome. Runs until the drill stops observing the cluster.
+async fn probe_writes(context: ProbeContext, master: String, interval: Duration) {
     loop {
-        let began_ms = watcher.elapsed_ms();
-        let value = watcher.last_value.fetch_add(1, Ordering::Relaxed) + 1;
-        let request = DrillRequest::Canary { drill: watcher.drill.clone(), value };
-        let mut client = watcher.clients.client(&master);
+        let began_ms = context.elapsed_ms();
+        let value = context.last_value.fetch_add(1, Ordering::Relaxed) + 1;
+        let request = DrillRequest::Canary { drill: context.drill.clone(), value };
+        let mut client = context.clients.client(&master);
         let response = with_request_timeout(
             OPERATION_TIMEOUT,
             client.post::<_, DrillView>("/v1/drill", &request),
@@ -180,40 +183,42 @@ async fn probe_writes(watcher: ProbeContext, master: String, interval: Duration)
             }
             Err(error) => (outcome_of_error(error), None),
         };
-        let ended_ms = watcher.elapsed_ms();
-        watcher
+        let ended_ms = context.elapsed_ms();
+        context
             .record(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry })
             .await;
-        if !watcher.wait_for_next_round(began_ms, interval).await {
+        if !context.wait_for_next_round(began_ms, interval).await {
             return;
         }
     }
 }
 
-/// Reads the canary value from `master` with a consistent read at every `interval`, until the
-/// probes are stopped. Records each outcome, along with the master's free disk space and its new
-/// state hashes.
-async fn probe_reads(watcher: ProbeContext, master: String, interval: Duration) {
+/// Reads the value that the drill's test writes set from `master`, with a consistent read at every
+/// `interval`, until the drill stops observing the cluster. Records each outcome, along with the
+/// master's free disk space and new hashes of its replicated state.
+async fn probe_reads(context: ProbeContext, master: String, interval: Duration) {
     let mut last_hashed_entry: Option<u64> = None;
     loop {
-        let began_ms = watcher.elapsed_ms();
-        let mut client = watcher.clients.client(&master);
+        let began_ms = context.elapsed_ms();
+        let mut client = context.clients.client(&master);
         let response = with_request_timeout(
             OPERATION_TIMEOUT,
             client.get::<DrillView>("/v1/drill", "consistent=true"),
         )
         .await;
-        let ended_ms = watcher.elapsed_ms();
+        let ended_ms = context.elapsed_ms();
         match response {
             Ok(response) => {
                 let view = response.value;
+
+                // The canary is the replicated value that the test writes set.
                 let value = view.canary;
                 let end = OperationOutcome::Done;
-                watcher
+                context
                     .record(Note::Read { master: master.clone(), began_ms, ended_ms, value, end })
                     .await;
 
-                watcher
+                context
                     .record(Note::FreeSpace {
                         at_ms: ended_ms,
                         master: master.clone(),
@@ -230,14 +235,14 @@ async fn probe_reads(watcher: ProbeContext, master: String, interval: Duration) 
                 {
                     last_hashed_entry = Some(entry);
                     let hash = format!("{hash:016x}");
-                    watcher
+                    context
                         .record(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash })
                         .await;
                 }
             }
             Err(error) => {
                 let end = outcome_of_error(&error);
-                watcher
+                context
                     .record(Note::Read {
                         master: master.clone(),
                         began_ms,
@@ -249,45 +254,46 @@ async fn probe_reads(watcher: ProbeContext, master: String, interval: Duration) 
             }
         }
 
-        if !watcher.wait_for_next_round(began_ms, interval).await {
+        if !context.wait_for_next_round(began_ms, interval).await {
             return;
         }
     }
 }
 
-/// Polls `master` for the cluster status until the probes are stopped, and records each status or
-/// failure to respond.
-async fn probe_status(watcher: ProbeContext, master: String) {
+/// Polls `master` for the cluster status until the drill stops observing the cluster, and records
+/// each status or failure to respond.
+async fn probe_status(context: ProbeContext, master: String) {
     loop {
-        let began_ms = watcher.elapsed_ms();
-        let mut client = watcher.clients.client(&master);
+        let began_ms = context.elapsed_ms();
+        let mut client = context.clients.client(&master);
         let response = with_request_timeout(
             POLL_TIMEOUT,
             client.get::<ClusterStatus>("/v1/cluster/status", ""),
         )
         .await;
-        let at_ms = watcher.elapsed_ms();
+        let at_ms = context.elapsed_ms();
         let note = match response {
             Ok(response) => status_note(at_ms, &master, &response.value),
             Err(_) => Note::Silent { at_ms, master: master.clone() },
         };
-        watcher.record(note).await;
-        if !watcher.wait_for_next_round(began_ms, STATUS_INTERVAL).await {
+        context.record(note).await;
+        if !context.wait_for_next_round(began_ms, STATUS_INTERVAL).await {
             return;
         }
     }
 }
 
-/// Converts the cluster status that the master `by` reported at `at_ms` into a note.
+/// Converts the cluster status that the master `by` reported into an entry of the drill's record.
+/// `at_ms` is the time since the drill began.
 pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
     let members = status.members.iter().map(|member| {
-        let seen = ObservedMember {
+        let observed = ObservedMember {
             reachable: member.reachable,
             votes: member.role == "leader" || member.role == "follower",
             lag: member.lag,
             quarantined: member.quarantined.is_some(),
         };
-        (member.name.clone(), seen)
+        (member.name.clone(), observed)
     });
 
     Note::Status {
@@ -303,14 +309,14 @@ pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
 /// Polls `master` for the minions that are connected to it, and records every connection and
 /// disconnection until the probes are stopped. Each master is polled for its own minions because it
 /// notices their changes first.
-async fn probe_minions(watcher: ProbeContext, master: String) {
+async fn probe_minions(context: ProbeContext, master: String) {
     let mut previous: BTreeSet<String> = BTreeSet::new();
     loop {
-        let began_ms = watcher.elapsed_ms();
-        let mut client = watcher.clients.client(&master);
+        let began_ms = context.elapsed_ms();
+        let mut client = context.clients.client(&master);
         let response =
             with_request_timeout(POLL_TIMEOUT, client.get::<MinionList>("/v1/minions", "")).await;
-        let at_ms = watcher.elapsed_ms();
+        let at_ms = context.elapsed_ms();
 
         let mut minion_count = 0;
         let current: BTreeSet<String> = match response {
@@ -329,14 +335,14 @@ async fn probe_minions(watcher: ProbeContext, master: String) {
         for minion in previous.symmetric_difference(&current) {
             let attached = current.contains(minion);
             let minion = minion.clone();
-            watcher.record(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
+            context.record(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
         }
 
         previous = current;
 
         // Poll large fleets less often. Listing thousands of minions costs the master some
         // milliseconds of CPU time.
-        if !watcher
+        if !context
             .wait_for_next_round(
                 began_ms,
                 MINIONS_INTERVAL + Duration::from_millis(minion_count as u64),
@@ -348,20 +354,21 @@ async fn probe_minions(watcher: ProbeContext, master: String) {
     }
 }
 
-/// Submits `test.ping` for all `canaries` at every `interval`, through each master in turn. After
-/// the probes are stopped, waits for the jobs that are still running.
-async fn probe_pings(watcher: ProbeContext, canaries: Vec<String>, interval: Duration) {
-    let masters = watcher.clients.names();
+/// Submits `test.ping` for `canaries` (the minions that receive test jobs) at every `interval`,
+/// through each master in turn. When the drill stops observing the cluster, waits for the jobs that
+/// are still running.
+async fn probe_pings(context: ProbeContext, canaries: Vec<String>, interval: Duration) {
+    let masters = context.clients.names();
     let mut running_jobs = JoinSet::new();
     for round in 0_usize.. {
-        let began_ms = watcher.elapsed_ms();
+        let began_ms = context.elapsed_ms();
         let master = masters[round % masters.len()].clone();
         let job = SubmitJobRequest {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[])
         };
-        running_jobs.spawn(submit_and_follow(watcher.clone(), JobKind::Ping, master, job));
-        if !watcher.wait_for_next_round(began_ms, interval).await {
+        running_jobs.spawn(submit_and_follow(context.clone(), JobKind::Ping, master, job));
+        if !context.wait_for_next_round(began_ms, interval).await {
             break;
         }
         while running_jobs.try_join_next().is_some() {}
@@ -370,14 +377,17 @@ async fn probe_pings(watcher: ProbeContext, canaries: Vec<String>, interval: Dur
     while running_jobs.join_next().await.is_some() {}
 }
 
-/// Regularly submits a job that appends its jid to a file on one canary minion, so that executions
-/// can be counted later. Cycles through all combinations of master and canary until the probes are
-/// stopped, and then waits for the jobs that are still running.
-async fn probe_marker_jobs(watcher: ProbeContext, canaries: Vec<String>, probes: Probes) {
-    let masters = watcher.clients.names();
+/// Regularly submits a job that appends its jid to a file on one of `canaries` (the minions that
+/// receive test jobs), so that executions can be counted later. `probes` gives the interval and the
+/// job's run time.
+///
+/// Cycles through all combinations of master and minion until the drill stops observing the
+/// cluster, and then waits for the jobs that are still running.
+async fn probe_marker_jobs(context: ProbeContext, canaries: Vec<String>, probes: Probes) {
+    let masters = context.clients.names();
     let mut running_jobs = JoinSet::new();
     for round in 0_usize.. {
-        let began_ms = watcher.elapsed_ms();
+        let began_ms = context.elapsed_ms();
         let master = masters[round % masters.len()].clone();
         let minion = &canaries[round / masters.len() % canaries.len()];
 
@@ -385,26 +395,28 @@ async fn probe_marker_jobs(watcher: ProbeContext, canaries: Vec<String>, probes:
         let run_seconds = probes.mark_runs_ms as f64 / 1_000.0;
         let script = format!(
             "echo \"$SALTERN_JOB\" >> '{}' && sleep {run_seconds}",
-            execution_log_path(&watcher.drill, minion)
+            execution_log_path(&context.drill, minion)
         );
         let arguments = [Value::String(script)];
         let job = SubmitJobRequest {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments)
         };
-        running_jobs.spawn(submit_and_follow(watcher.clone(), JobKind::Mark, master, job));
-        if !watcher.wait_for_next_round(began_ms, Duration::from_millis(probes.mark_every_ms)).await
+        running_jobs.spawn(submit_and_follow(context.clone(), JobKind::Mark, master, job));
+        if !context.wait_for_next_round(began_ms, Duration::from_millis(probes.mark_every_ms)).await
         {
             break;
         }
 
+        // Discard the tasks that have finished.
         while running_jobs.try_join_next().is_some() {}
     }
 
     while running_jobs.join_next().await.is_some() {}
 }
 
-/// Returns the path of the file on a canary minion in which the drill's jobs record their jids.
+/// Returns the path of the file on `minion` to which the test jobs of the drill with the id `drill`
+/// append their jids.
 pub fn execution_log_path(drill: &str, minion: &str) -> String {
     let sanitize = |text: &str| {
         text.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.', "_")
@@ -415,17 +427,17 @@ pub fn execution_log_path(drill: &str, minion: &str) -> String {
 /// Submits `job` to `master`, waits until it finishes or the wait times out, and records a
 /// [`Note::Job`]. The wait may use any master.
 pub async fn submit_and_follow(
-    watcher: ProbeContext,
+    context: ProbeContext,
     kind: JobKind,
     master: String,
     job: SubmitJobRequest,
 ) {
-    let began_ms = watcher.elapsed_ms();
-    let mut client = watcher.clients.client(&master);
+    let began_ms = context.elapsed_ms();
+    let mut client = context.clients.client(&master);
     let submitted =
         with_request_timeout(OPERATION_TIMEOUT, client.post::<_, SubmittedJob>("/v1/jobs", &job))
             .await;
-    let acked_ms = watcher.elapsed_ms();
+    let acked_ms = context.elapsed_ms();
 
     let (jid, end, targeted) = match submitted {
         Ok(response) => {
@@ -435,27 +447,27 @@ pub async fn submit_and_follow(
         Err(error) => (None, outcome_of_error(&error), Vec::new()),
     };
 
+    // `settled_ms` is the time at which all returns had arrived, if they did.
     let settled_ms = match jid {
-        Some(jid) if wait_for_all_returns(&watcher, &master, jid).await => {
-            Some(watcher.elapsed_ms())
+        Some(jid) if wait_for_all_returns(&context, &master, jid).await => {
+            Some(context.elapsed_ms())
         }
         Some(_) | None => None,
     };
     let jid = jid.map(|jid| jid.to_string());
-    watcher
+    context
         .record(Note::Job { kind, master, began_ms, acked_ms, jid, end, targeted, settled_ms })
         .await;
 }
 
 /// Polls the job `jid`, preferably at `master`, until it is done. Returns whether all targeted
-/// minions returned. Returns `false` after a timeout, which is shortened once the probes are
-/// stopped.
-async fn wait_for_all_returns(watcher: &ProbeContext, master: &str, jid: JobId) -> bool {
+/// minions returned. Returns `false` after a timeout, which is shortened once the drill is ending.
+async fn wait_for_all_returns(context: &ProbeContext, master: &str, jid: JobId) -> bool {
     let poll = async {
         loop {
             // Use a new client for each poll. A client that has seen a newer revision would make a
             // lagging master wait until it has caught up.
-            let mut client = watcher.clients.client_preferring(master);
+            let mut client = context.clients.client_preferring(master);
             let view = with_request_timeout(
                 POLL_TIMEOUT,
                 client.get::<JobView>(&format!("/v1/jobs/{jid}"), ""),
@@ -471,7 +483,7 @@ async fn wait_for_all_returns(watcher: &ProbeContext, master: &str, jid: JobId) 
     };
 
     let given_up = async {
-        watcher.stop.cancelled().await;
+        context.stop.cancelled().await;
         tokio::time::sleep(JOB_GRACE_PERIOD).await;
     };
     tokio::select! {

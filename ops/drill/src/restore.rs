@@ -73,19 +73,19 @@ impl ComparedData {
 ///
 /// Fails with a message if the backup cannot be downloaded or restored, or if either cluster cannot
 /// be read.
-pub async fn verify_backup(watcher: &ProbeContext) -> Result<Note, String> {
-    let began = watcher.elapsed_ms();
+pub async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
+    let began = context.elapsed_ms();
     let dir = tempfile::Builder::new()
         .prefix("saltern-scratch-")
         .tempdir()
         .map_err(|error| error.to_string())?;
 
     // The cluster keeps changing, so read its data both before and after the backup.
-    let before = ComparedData::fetch(&mut watcher.clients.any()).await?;
+    let before = ComparedData::fetch(&mut context.clients.any()).await?;
     let archive = dir.path().join("archive");
-    let bytes = download(&mut watcher.clients.any(), &archive).await?;
-    watcher.remark(format!("the backup has {bytes} bytes")).await;
-    let after = ComparedData::fetch(&mut watcher.clients.any()).await?;
+    let bytes = download(&mut context.clients.any(), &archive).await?;
+    context.remark(format!("the backup has {bytes} bytes")).await;
+    let after = ComparedData::fetch(&mut context.clients.any()).await?;
 
     // Restore the backup into a scratch master, start it and read its data.
     let plan = FleetPlan { masters: 1, dir: dir.path().join("scratch"), ..FleetPlan::default() };
@@ -101,8 +101,12 @@ pub async fn verify_backup(watcher: &ProbeContext) -> Result<Note, String> {
     let program = fleet.binaries().master.clone();
     let restored =
         tokio::task::spawn_blocking(move || process::run(&program, &arguments, "")).await;
+
+    // The outer error is the task's, and the inner one the program's.
     restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     fleet.start_master(0).map_err(|error| error.to_string())?;
+
+    // If the master has exited, report that instead of the failed wait.
     let scratch_status =
         wait_until_serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
     let restored_data = ComparedData::fetch(&mut client_of(&fleet)).await?;
@@ -115,8 +119,8 @@ pub async fn verify_backup(watcher: &ProbeContext) -> Result<Note, String> {
             .push(format!("{} jobs are open that should be cancelled", scratch_status.jobs_open));
     }
 
-    let at_ms = watcher.elapsed_ms();
-    watcher
+    let at_ms = context.elapsed_ms();
+    context
         .remark(format!(
             "restored and compared: {}; {} differ",
             compared.join(", "),

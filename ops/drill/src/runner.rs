@@ -29,15 +29,16 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// The interval at which the drill renews its lease at every master.
+/// The interval at which a running drill renews its lease at every master. A master whose lease
+/// expires reverts the drill's faults by itself.
 const RENEW_INTERVAL: Duration = Duration::from_millis(1_500);
 
-/// The capacity of the channel that carries notes to the drill's main loop. A drill produces a few
-/// hundred notes per second.
+/// The capacity of the channel that carries recorded actions and observations to the drill's main
+/// loop. A drill produces a few hundred per second.
 const NOTES_MAX: usize = 16_384;
 
-/// The interval at which the guard checks its time-based limits, and at which masters are polled
-/// during the undo.
+/// The interval at which a drill checks its time-based limits for aborting, and at which it polls
+/// the masters while undoing its faults.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The maximum time to wait for a healthy cluster before faults are injected. One late response on
@@ -47,7 +48,7 @@ const STEADY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time for which an undo is retried before it is reported as failed.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum time to wait for the last canary jobs at the end of a drill.
+/// The maximum time to wait for the last test jobs at the end of a drill.
 const LAST_JOBS_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A receiver of a running drill's progress, such as the terminal.
@@ -85,16 +86,17 @@ pub struct DrillRunner {
     pub clock: Arc<dyn Clock>,
 }
 
-/// The raw result of running a drill, before it is judged.
+/// The raw result of running a drill, before it is compared with the scenario's objectives.
 pub struct DrillOutcome {
-    /// All recorded notes, in the order in which they arrived.
+    /// All recorded actions and observations, in the order in which they arrived.
     pub notes: Vec<Note>,
     /// The reason why the drill was aborted, or `None` if it ran to its end.
     pub aborted: Option<AbortReason>,
 }
 
 impl DrillRunner {
-    /// Acquires the drill's lease at every master.
+    /// Acquires the drill's lease at every master. A master accepts faults only while the lease is
+    /// held, and reverts them if it expires.
     ///
     /// Fails if any master refuses or does not respond. The leases at the other masters are then
     /// released again.
@@ -120,10 +122,11 @@ impl DrillRunner {
         drop(self.clients.send_to_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
 
-    /// Runs the drill, undoes its faults and releases the leases. Returns the recorded notes, and
-    /// the reason if the drill was aborted.
+    /// Runs the drill, undoes its faults and releases its lease at every master. Returns the
+    /// recorded actions and observations (notes), and the reason if the drill was aborted.
     ///
-    /// [`Self::begin`] must have succeeded first. Cancelling `interrupted` aborts the drill, but
+    /// [`Self::begin`] must have acquired the leases first. A lease is a master's time-limited
+    /// permission for this drill to inject faults. Cancelling `interrupted` aborts the drill, but
     /// the undo still runs.
     pub async fn run(
         &self,
@@ -134,7 +137,7 @@ impl DrillRunner {
         let stop_probes = CancellationToken::new();
         let stop_renewing = CancellationToken::new();
 
-        let watcher = ProbeContext {
+        let context = ProbeContext {
             clients: self.clients.clone(),
             drill: self.drill.clone(),
             notes: sender,
@@ -144,9 +147,10 @@ impl DrillRunner {
             stop: stop_probes.clone(),
         };
 
-        // Start the probes, and keep renewing the leases in the background.
+        // Start the probes that observe the cluster, and keep renewing the leases in the
+        // background.
         let mut probe_tasks = JoinSet::new();
-        probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut probe_tasks);
+        probe::start(&context, &self.scenario.probes, &self.canaries, &mut probe_tasks);
         let mut renew_task = JoinSet::new();
         let pending_undos = PendingUndos::new(&self.drill, &self.scenario.title);
         renew_task.spawn(renew_leases(
@@ -155,11 +159,13 @@ impl DrillRunner {
             stop_renewing.clone(),
         ));
 
+        // Set up the executor of the steps, and the guard, which watches the notes for reasons to
+        // abort.
         let downed = DownedMasters::default();
         let abort = CancellationToken::new();
 
         let executor = StepExecutor {
-            watcher: watcher.clone(),
+            watcher: context.clone(),
             downed: downed.clone(),
             floor: self.floor.clone(),
             pending_undos: pending_undos.clone(),
@@ -170,15 +176,15 @@ impl DrillRunner {
 
         let mut recorder =
             NoteRecorder { guard: Guard::new(self.limits()), notes: Vec::new(), observer };
-        let script = self.run_steady_and_injection(&executor, &abort);
-        tokio::pin!(script);
+        let injection = self.run_steady_and_injection(&executor, &abort);
+        tokio::pin!(injection);
 
-        // Run the steady phase and the faults. Meanwhile, record notes and abort if the guard finds
-        // a reason.
+        // Run the steady phase, which observes the healthy cluster, and then the faults. Meanwhile,
+        // record notes and abort if the guard finds a reason.
         loop {
             tokio::select! {
                 biased;
-                () = &mut script => break,
+                () = &mut injection => break,
                 Some(note) = receiver.recv() => recorder.record(note),
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
@@ -187,14 +193,14 @@ impl DrillRunner {
                 recorder.guard.handle_interrupt();
             }
 
-            recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
+            recorder.guard.handle_time(context.elapsed_ms(), &downed.names());
             if recorder.guard.reason().is_some() {
                 abort.cancel();
             }
         }
 
         // Undo the faults and wait for recovery, whether or not the drill was aborted.
-        let finishing = self.finish(&watcher, &pending_undos, &stop_probes, probe_tasks, &abort);
+        let finishing = self.finish(&context, &pending_undos, &stop_probes, probe_tasks, &abort);
         tokio::pin!(finishing);
 
         let unacknowledged = loop {
@@ -203,10 +209,10 @@ impl DrillRunner {
                 unacknowledged = &mut finishing => break unacknowledged,
                 Some(note) = receiver.recv() => {
                     recorder.record(note);
-                    recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
+                    recorder.guard.handle_time(context.elapsed_ms(), &downed.names());
                 }
                 () = tokio::time::sleep(POLL_INTERVAL) => {
-                    recorder.guard.handle_time(watcher.elapsed_ms(), &downed.names());
+                    recorder.guard.handle_time(context.elapsed_ms(), &downed.names());
                 }
             }
         };
@@ -219,6 +225,7 @@ impl DrillRunner {
             recorder.record(note);
         }
 
+        // Report the guard's reason, or else a failed step, or else an undo that was not confirmed.
         let aborted = recorder
             .guard
             .reason()
@@ -228,7 +235,7 @@ impl DrillRunner {
         DrillOutcome { notes: recorder.notes, aborted }
     }
 
-    /// Returns the limits at which the guard aborts this drill.
+    /// Returns the limits beyond which this drill is aborted, taken from its scenario and plan.
     fn limits(&self) -> GuardLimits {
         GuardLimits {
             write_gap_ms: self.scenario.objectives.write_gap_ms,
@@ -244,8 +251,8 @@ impl DrillRunner {
     /// plan's steps. Returns early if `abort` is cancelled, or if the cluster is unhealthy before
     /// the first step.
     async fn run_steady_and_injection(&self, executor: &StepExecutor, abort: &CancellationToken) {
-        let watcher = &executor.watcher;
-        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Steady }).await;
+        let context = &executor.watcher;
+        context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
             health::wait_until_healthy(&self.clients, STEADY_TIMEOUT, None).await
@@ -259,10 +266,10 @@ impl DrillRunner {
             return;
         }
 
-        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Injection }).await;
+        context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Injection }).await;
         tokio::select! {
             () = executor.perform(&self.plan.steps) => {}
-            () = abort.cancelled() => watcher.remark("broken off: everything is undone now").await,
+            () = abort.cancelled() => context.remark("broken off: everything is undone now").await,
         }
     }
 
@@ -271,40 +278,41 @@ impl DrillRunner {
     /// if all were.
     async fn finish(
         &self,
-        watcher: &ProbeContext,
+        context: &ProbeContext,
         pending_undos: &PendingUndos,
         stop_probes: &CancellationToken,
         mut probe_tasks: JoinSet<()>,
         abort: &CancellationToken,
     ) -> Option<String> {
-        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Undo }).await;
-        let unacknowledged = self.undo(watcher, pending_undos).await;
+        context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Undo }).await;
+        let unacknowledged = self.undo(context, pending_undos).await;
 
-        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Recovery }).await;
+        context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Recovery }).await;
         let recovery_timeout = Duration::from_secs(self.scenario.recovery_s);
-        if let Err(words) =
+        if let Err(problem) =
             health::wait_until_healthy(&self.clients, recovery_timeout, Some(self.minions)).await
         {
-            watcher.record(Note::Unwell { at_ms: watcher.elapsed_ms(), words }).await;
+            context.record(Note::Unwell { at_ms: context.elapsed_ms(), words: problem }).await;
         }
         if !abort.is_cancelled() {
             // Observe the recovered cluster for as long as the steady state was observed before.
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
         }
 
-        // Stop the probes. They still follow their last jobs for a while.
+        // Stop the probes. They still follow their last test (canary) jobs for a while. The `Tally`
+        // phase collects the results of those jobs.
         stop_probes.cancel();
-        watcher.record(Note::Phase { at_ms: watcher.elapsed_ms(), phase: Phase::Tally }).await;
+        context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Tally }).await;
         let jobs = async { while probe_tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(LAST_JOBS_TIMEOUT, jobs).await.is_err() {
-            watcher.remark("some canary jobs were not settled in time").await;
+            context.remark("some canary jobs were not settled in time").await;
         }
 
         unacknowledged
     }
 
-    /// Collects the final state of every canary job, both from the masters and from the canaries'
-    /// own records, and appends it to the notes in `outcome`.
+    /// Collects the final state of every test job of the drill, both from the masters and from the
+    /// minions' own logs, and appends it to the notes in `outcome`.
     pub async fn tally(&self, outcome: &mut DrillOutcome) {
         let notes =
             tally::collect_job_results(&self.clients, &self.drill, &outcome.notes, &self.canaries)
@@ -315,7 +323,7 @@ impl DrillRunner {
     /// Reverts the faults on every master and then undoes the cluster-wide changes, retrying each
     /// for a limited time. Returns a description of the undos that failed, or `None` if all
     /// succeeded.
-    async fn undo(&self, watcher: &ProbeContext, pending_undos: &PendingUndos) -> Option<String> {
+    async fn undo(&self, context: &ProbeContext, pending_undos: &PendingUndos) -> Option<String> {
         // Repeat the revert request until every master reports no faults.
         let mut unconfirmed: BTreeSet<String> = self.clients.names().into_iter().collect();
         let mut last_problem = String::new();
@@ -343,7 +351,7 @@ impl DrillRunner {
         };
 
         if tokio::time::timeout(UNDO_TIMEOUT, revert_all).await.is_err() {
-            watcher
+            context
                 .remark(format!(
                     "the undo is not acknowledged by {}",
                     unconfirmed.iter().cloned().collect::<Vec<_>>().join(", ")
@@ -367,7 +375,8 @@ impl DrillRunner {
     }
 }
 
-/// The collector of a drill's notes. It also passes each note to the guard and to the observer.
+/// The collector of a drill's notes (its actions and observations). It also passes each note to the
+/// guard, which decides whether to abort, and to the observer, which shows progress.
 struct NoteRecorder<'a> {
     guard: Guard,
     notes: Vec<Note>,
@@ -375,7 +384,8 @@ struct NoteRecorder<'a> {
 }
 
 impl NoteRecorder<'_> {
-    /// Stores `note`, after passing it to the guard and reporting it to the observer.
+    /// Stores `note`, after checking it for a reason to abort the drill and reporting it to the
+    /// progress display.
     fn record(&mut self, note: Note) {
         self.guard.handle_note(&note);
         match &note {

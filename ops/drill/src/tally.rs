@@ -1,4 +1,4 @@
-//! Collects the final state of every canary job at the end of a drill.
+//! Collects the final state of every test job (canary job) at the end of a drill.
 //!
 //! The data comes from two independent sources: the masters' job records, and the files in which
 //! the canary minions logged each job that they ran.
@@ -17,14 +17,16 @@ use std::time::Duration;
 /// The timeout for one request to a master.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The maximum time to wait for a canary minion to return its log of executed jobs.
+/// The maximum time to wait for a minion to return its log of the test jobs that it ran during a
+/// drill.
 const EXECUTION_LOG_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The number of attempts to read one job's record from one master.
 const ATTEMPTS: u32 = 3;
 
-/// Returns notes with each master's record of every acknowledged job in `notes`, followed by each
-/// canary minion's log of the jobs that it ran.
+/// Collects the final results of a drill's test jobs. Returns each master's record of every
+/// acknowledged job in `notes`, followed by the log of executed jobs from each of `canaries`, the
+/// minions that received them. `drill` is the drill's id.
 pub async fn collect_job_results(
     clients: &MasterClients,
     drill: &str,
@@ -108,8 +110,9 @@ async fn read_job_record(clients: &MasterClients, master: &str, jid: &str) -> Op
     None
 }
 
-/// Reads and then deletes the file in which the canary `minion` logged the jobs that it ran.
-/// Returns a [`Note::Ran`] with the counts, or with the error.
+/// Reads and then deletes the file in which `minion` logged the test jobs that it ran during the
+/// drill with the id `drill`. Returns a [`Note::Ran`] with the number of executions per job, or
+/// with the error.
 async fn collect_execution_log(clients: &MasterClients, drill: &str, minion: &str) -> Note {
     let file = execution_log_path(drill, minion);
 

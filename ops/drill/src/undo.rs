@@ -94,8 +94,8 @@ pub async fn perform(
     })
 }
 
-/// Makes one attempt to perform `undo` through any master. Succeeds too if a key turns out to be
-/// accepted already.
+/// Makes one attempt to perform `undo` (undraining a master, or accepting a minion key again)
+/// through any master. Succeeds too if the key turns out to be accepted already.
 async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), ClientError> {
     let mut client = clients.any();
     match undo {
@@ -116,6 +116,8 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
         }
         UndoStep::Accept { fingerprint, .. } => {
             let select = KeySelection::Fingerprint(fingerprint.to_string());
+
+            // `include_decided` allows accepting a key that was rejected.
             let decision = KeyDecision { select, include_decided: true };
             match with_request_timeout(
                 REQUEST_TIMEOUT,
@@ -168,7 +170,7 @@ mod tests {
         let pending = PendingUndos::new("d1", "a drain");
         let renewal_content = |pending: &PendingUndos| {
             let DrillRequest::Renew { undo_list, .. } = pending.renewal_request() else {
-                panic!("it renews")
+                panic!("expected a renewal request")
             };
             (undo_list.version, undo_list.undos)
         };
@@ -191,7 +193,7 @@ mod tests {
             .expect("JSON");
         assert!(
             renewal.get("undo_list").is_none(),
-            "a master of an earlier version takes it: {renewal}"
+            "the field must be absent, so that older masters accept the request: {renewal}"
         );
     }
 }

@@ -1,4 +1,5 @@
-//! Local test clusters for the demo, drills, benchmarks and the fault-injection harness.
+//! Local test clusters for the demo, drills (rehearsals of failures), benchmarks and the
+//! fault-injection harness.
 //!
 //! [`fleet`] starts real processes on this machine, and [`relay`] adds the latency of distant
 //! regions between them. [`measure`] computes gaps and percentiles, [`probe`] observes a cluster

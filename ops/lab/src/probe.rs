@@ -42,9 +42,9 @@ pub struct WriteProbe {
 impl WriteProbe {
     /// Starts writing through `client` in the background.
     pub fn start(mut client: Client, clock: impl Clock) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let (sender, acknowledged) = tokio::sync::watch::channel(Vec::new());
-        let stop_flag = Arc::clone(&over);
+        let stop_flag = Arc::clone(&stop);
         let writer = tokio::spawn(async move {
             while !stop_flag.load(Ordering::Relaxed) {
                 if write(&mut client).await.is_ok() {
@@ -53,7 +53,7 @@ impl WriteProbe {
                 tokio::time::sleep(PAUSE).await;
             }
         });
-        Self { stop: over, acknowledged, writer }
+        Self { stop, acknowledged, writer }
     }
 
     /// Returns the number of writes that were acknowledged so far.
@@ -91,7 +91,8 @@ pub struct FailoverProbe {
     moves: JoinSet<BTreeMap<MinionId, Duration>>,
 }
 
-/// The measurements of a [`FailoverProbe`].
+/// The observations during a master's failure: how long writes stopped, and when its minions
+/// attached to other masters.
 pub struct FailoverObservations {
     /// The longest time between two acknowledged writes.
     pub longest_gap: Duration,
@@ -101,15 +102,15 @@ pub struct FailoverObservations {
 }
 
 impl FailoverProbe {
-    /// Starts writing through the masters with the indexes `survivors`, and watching for the
-    /// minions in `orphaned` to attach to one of them.
+    /// Starts writing through the masters with the indexes `survivors`, and watching for the failed
+    /// master's minions, `orphaned`, to attach to one of them.
     pub fn start(
         cluster: &Cluster,
         survivors: &[usize],
         orphaned: &BTreeSet<MinionId>,
         clock: &(impl Clock + Clone),
     ) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
+        let stop = Arc::new(AtomicBool::new(false));
         let mut moves = JoinSet::new();
         let writes = WriteProbe::start(cluster.client_of(survivors), clock.clone());
 
@@ -127,11 +128,11 @@ impl FailoverProbe {
                 failed_master,
                 orphaned.clone(),
                 clock.clone(),
-                Arc::clone(&over),
+                Arc::clone(&stop),
             ));
         }
 
-        Self { stop: over, writes, moves }
+        Self { stop, writes, moves }
     }
 
     /// Waits until every watched minion has attached to a surviving master, but no longer than
@@ -173,7 +174,7 @@ fn merge(into: &mut BTreeMap<MinionId, Duration>, seen: BTreeMap<MinionId, Durat
 }
 
 /// Polls the master `survivor` through `client`, and returns when each of the `orphaned` minions
-/// was first seen attached to it.
+/// (those of `failed_master`) was first seen attached to it.
 ///
 /// Ends when all those minions are attached to masters other than `failed_master`, or when `stop`
 /// is set.

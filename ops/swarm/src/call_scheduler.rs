@@ -14,10 +14,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 
-/// The time without a new call after which a burst is over.
+/// The time without a new function call after which a job counts as delivered to all minions, so
+/// that the calls that were held back may start.
 const QUIET_PERIOD: Duration = Duration::from_millis(20);
 
-/// The longest time for which a call is held back.
+/// The longest time for which a minion's function call is held back while the other minions are
+/// still receiving the job.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 
 /// A waiting call: the number of its minion, and the channel that releases the call.
@@ -48,8 +50,8 @@ impl CallScheduler {
     }
 }
 
-/// Releases the first call of each burst at once, and the remaining calls together when the burst
-/// is over.
+/// Releases the first function call after a pause at once. Holds back the calls that follow in
+/// quick succession, and releases them together when no more arrive, or after [`HOLD_MAX`].
 async fn release_calls(mut calls: UnboundedReceiver<WaitingCall>) {
     let mut called = HashSet::new();
     let mut ready = Vec::new();
@@ -94,13 +96,13 @@ mod tests {
         let call_scheduler = CallScheduler::new(&TaskTracker::new());
         let clock = SystemClock::new();
         call_scheduler.wait(1).await;
-        assert_eq!(clock.monotonic(), Duration::ZERO, "the first one");
+        assert_eq!(clock.monotonic(), Duration::ZERO, "the first call does not wait");
 
         let second = tokio::spawn(call_scheduler.wait(2));
         tokio::time::sleep(QUIET_PERIOD / 2).await;
         let third = tokio::spawn(call_scheduler.wait(3));
         tokio::time::sleep(QUIET_PERIOD * 3 / 4).await;
-        assert!(!second.is_finished(), "one more came meanwhile");
+        assert!(!second.is_finished(), "the third call extended the wait");
         for call in [second, third] {
             call.await.expect("it does not panic");
         }

@@ -1,5 +1,6 @@
-//! The command line of `saltern-swarm`. The same program runs as the supervisor or, with the hidden
-//! flag `--worker`, as one of its workers.
+//! The command line of `saltern-swarm`. The same program runs as the parent process (the
+//! supervisor) or, with the hidden flag `--worker`, as one of the worker processes that run the
+//! minions.
 
 use crate::{SwarmConfig, supervisor, worker, workers_needed};
 use anyhow::{Context, ensure};
@@ -19,15 +20,15 @@ const EXIT_SOFTWARE: u8 = 70;
 /// The exit code for a configuration error (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIG: u8 = 78;
 
-/// The number of threads on which a worker runs its minions.
+/// The number of threads on which a worker process runs its simulated minions.
 const WORKER_THREADS: usize = 2;
 
-/// The maximum number of threads in a worker that wait for the disk. This is also the number of
-/// minions that can share one sync.
+/// The maximum number of threads in a worker process that wait for the disk. This is also the
+/// number of minions whose writes can share one fsync.
 const WORKER_BLOCKING_THREADS_MAX: usize = 48;
 
-/// The stack size of a worker's threads, in bytes. The functions that a swarm runs need little
-/// stack.
+/// The stack size of a worker process's threads, in bytes. The Salt functions that simulated
+/// minions run need little stack.
 const STACK_BYTES: usize = 1024 * 1024;
 
 const AFTER_HELP: &str = "\
@@ -120,7 +121,7 @@ impl SwarmArgs {
 
         let limit = raise_descriptor_limit()?;
         let workers = self.workers.unwrap_or_else(|| workers_needed(self.count, limit));
-        let plan = SwarmConfig {
+        let swarm_config = SwarmConfig {
             count: self.count,
             workers,
             dir: self.data_dir.clone(),
@@ -132,8 +133,8 @@ impl SwarmArgs {
             config,
         };
 
-        plan.check(limit)?;
-        Ok(plan)
+        swarm_config.check(limit)?;
+        Ok(swarm_config)
     }
 }
 
@@ -151,15 +152,18 @@ fn exit_on_panic() {
 /// any other error.
 pub fn main() -> ExitCode {
     let arguments = SwarmArgs::parse();
-    let plan = arguments.plan();
-    let code = if plan.is_ok() { EXIT_SOFTWARE } else { EXIT_CONFIG };
-    let Err(error) = plan.and_then(|plan| run(plan, arguments)) else { return ExitCode::SUCCESS };
+    let swarm_config = arguments.plan();
+    let code = if swarm_config.is_ok() { EXIT_SOFTWARE } else { EXIT_CONFIG };
+    let Err(error) = swarm_config.and_then(|swarm_config| run(swarm_config, arguments)) else {
+        return ExitCode::SUCCESS;
+    };
     eprintln!("saltern-swarm: {error}");
     ExitCode::from(code)
 }
 
-/// Sets up logging, then runs one worker if `--worker` is given, or else the supervisor.
-fn run(plan: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
+/// Sets up logging, then runs as one worker process if `--worker` is given, or else as the parent
+/// process that starts the workers.
+fn run(swarm_config: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
     let filter = EnvFilter::try_new(level)
         .with_context(|| format!("--log-level {level:?} is no level and no filter"))?;
@@ -179,7 +183,7 @@ fn run(plan: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
                 .thread_stack_size(STACK_BYTES)
                 .enable_all()
                 .build()?;
-            let result = runtime.block_on(runtime.spawn(worker::run(plan, number)));
+            let result = runtime.block_on(runtime.spawn(worker::run(swarm_config, number)));
             runtime.shutdown_background();
             result??;
         }
@@ -188,7 +192,7 @@ fn run(plan: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let worker_args: Vec<_> = std::env::args_os().skip(1).collect();
             let result = runtime.block_on(supervisor::run(
-                plan,
+                swarm_config,
                 "/proc/self/exe".as_ref(),
                 &worker_args,
                 arguments.control,
@@ -213,7 +217,10 @@ mod tests {
             "swarm --count 1 --data-dir /nowhere --master m1 --ca-fingerprint {} --every 0",
             "ab".repeat(32)
         );
-        let error = SwarmArgs::parse_from(line.split(' ')).plan().map(drop).expect_err("no pause");
+        let error = SwarmArgs::parse_from(line.split(' '))
+            .plan()
+            .map(drop)
+            .expect_err("an interval of 0 is invalid");
         assert_eq!(error.to_string(), "--every 0: give 0.05 to 3600 seconds");
     }
 }

@@ -27,11 +27,12 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_util::task::TaskTracker;
 
-/// The maximum number of remembered starts of journalled jobs. This covers 170 jobs on 6,000
-/// minions in one worker.
+/// The maximum number of job starts that are remembered in order to detect a job that starts twice
+/// on one minion. This covers 170 jobs on 6,000 minions in one worker process.
 const STARTS_MAX: usize = 1 << 20;
 
-/// The maximum number of marks, and of jobs, for which statistics are remembered.
+/// The maximum number of jobs, and of marks (the names in `test.echo mark:NAME` calls), for which
+/// statistics are remembered.
 const MARKS_MAX: usize = 10_000;
 
 /// The prefix of a call's first argument that marks the call for counting, as in
@@ -45,14 +46,15 @@ pub struct ExecutionCounters {
     pub executed: AtomicU64,
     /// The number of functions that failed.
     pub failed: AtomicU64,
-    /// The number of starts of journalled jobs.
+    /// The number of starts of journalled jobs, which are those that a minion records on disk so as
+    /// never to run them twice.
     pub jobs: AtomicU64,
-    /// The number of times that a journalled job started again on the same minion.
+    /// The number of times that a job that must run at most once started again on the same minion.
     pub doubled: AtomicU64,
     starts: Mutex<RecentStarts>,
 }
 
-/// The recent starts of jobs and marked calls.
+/// The recent starts of jobs, and of calls that are marked for counting (`test.echo mark:NAME`).
 #[derive(Default)]
 struct RecentStarts {
     /// The job and the minion's number of each start, to detect duplicates.
@@ -64,8 +66,8 @@ struct RecentStarts {
 }
 
 impl ExecutionCounters {
-    /// Returns how many minions ran the call marked `name`, and when. The count is 0 for an unknown
-    /// mark.
+    /// Returns how many minions ran `test.echo mark:<name>`, and when. The count is 0 for an
+    /// unknown name.
     pub fn mark(&self, name: &str) -> RunStats {
         self.starts.lock().marks.get(name).copied().unwrap_or_default()
     }
@@ -76,7 +78,8 @@ impl ExecutionCounters {
         self.starts.lock().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
     }
 
-    /// Counts a call that is not journalled, and also its mark if it has one.
+    /// Counts a call that runs without being recorded in the minion's journal. If its first
+    /// argument is `mark:NAME`, also counts it under that name.
     fn record_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         let marked =
@@ -104,10 +107,10 @@ impl ExecutionCounters {
             starts.jobs.pop_first();
         }
 
-        let (mark, running) = starts.jobs.entry(jid).or_default();
+        let (stats, running) = starts.jobs.entry(jid).or_default();
         *running += 1;
-        mark.record(clock.wall_unix_micros());
-        mark.most = mark.most.max(*running);
+        stats.record(clock.wall_unix_micros());
+        stats.most = stats.most.max(*running);
 
         if !starts.starts.insert((jid, minion)) {
             self.doubled.fetch_add(1, Relaxed);
@@ -128,7 +131,7 @@ impl ExecutionCounters {
     }
 }
 
-/// The executor of one minion of a swarm. It refuses functions that would change the host.
+/// The executor of one simulated minion. It refuses functions that would change the host.
 pub struct HarmlessExecutor {
     inner: InProcess,
     disk: Arc<dyn Disk>,
@@ -144,26 +147,28 @@ pub struct HarmlessExecutor {
 }
 
 impl HarmlessExecutor {
-    /// Creates the executor of the minion with number `minion`. Outcomes are written to the
-    /// directory `outbox` on `disk`, and `facts` are the host's grains.
+    /// Creates the executor of the simulated minion with number `minion`.
+    ///
+    /// Outcomes are written to the directory `outbox` on `disk`, and `facts` are the host's grains.
+    /// Without a `state_runner`, the minion refuses to run states.
     pub fn new(
         disk: Arc<dyn Disk>,
         outbox: PathBuf,
         facts: Map,
-        tally: Arc<ExecutionCounters>,
+        counters: Arc<ExecutionCounters>,
         call_scheduler: Arc<CallScheduler>,
         minion: usize,
-        rooted: Option<RootedStateRunner>,
+        state_runner: Option<RootedStateRunner>,
     ) -> Self {
         Self {
             inner: InProcess::new(disk.clone(), outbox.clone(), facts),
             disk,
             outbox,
-            tally,
+            tally: counters,
             call_scheduler,
             end_watchers: TaskTracker::new(),
             minion,
-            state_runner: rooted,
+            state_runner,
         }
     }
 }
@@ -182,11 +187,15 @@ impl Executor for HarmlessExecutor {
 
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
         self.tally.record_call(&call, context.clock.as_ref());
-        let tally = self.tally.clone();
+        let counters = self.tally.clone();
         let run = self.call_scheduler.wait(self.minion).then(move |()| modules::run(context, call));
-        run.inspect(move |outcome| tally.record_outcome(outcome)).boxed()
+        run.inspect(move |outcome| counters.record_outcome(outcome)).boxed()
     }
 
+    /// Starts a job on a simulated minion, and sends its jid to `ended` when it is over.
+    ///
+    /// Such minions share the real host. They therefore run only harmless functions, and states
+    /// that are confined to the minion's own directory. Any other job fails without running.
     fn start(
         &self,
         work: JobSpec,
@@ -194,17 +203,17 @@ impl Executor for HarmlessExecutor {
         ended: UnboundedSender<JobId>,
     ) -> io::Result<()> {
         let jid = work.jid;
-        let tally = self.tally.clone();
-        tally.record_start(jid, self.minion, context.clock.as_ref());
+        let counters = self.tally.clone();
+        counters.record_start(jid, self.minion, context.clock.as_ref());
 
-        let rooted =
+        let state_runner =
             self.state_runner.clone().filter(|_| RootedStateRunner::handles(&work.function));
-        if rooted.is_some() || is_harmless(&work.function) {
+        if state_runner.is_some() || is_harmless(&work.function) {
             // Intercept the end of the job, so that it is counted before the agent is notified.
             let (end_sender, mut end_receiver) = unbounded_channel();
             self.end_watchers.spawn(async move {
                 let finished = end_receiver.recv().await;
-                tally.record_end(jid);
+                counters.record_end(jid);
                 if let Some(jid) = finished {
                     // If the agent has stopped, it finds the outcome in the outbox when it
                     // restarts.
@@ -212,13 +221,15 @@ impl Executor for HarmlessExecutor {
                 }
             });
 
-            let Some(rooted) = rooted else { return self.inner.start(work, context, end_sender) };
-            self.inner.start_with(work.clone(), rooted.run(work, context), end_sender);
+            let Some(state_runner) = state_runner else {
+                return self.inner.start(work, context, end_sender);
+            };
+            self.inner.start_with(work.clone(), state_runner.run(work, context), end_sender);
             return Ok(());
         }
 
         // The function could change the host, so the job fails without running.
-        tally.record_end(jid);
+        counters.record_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);
         let text = format!(
             "a minion of a swarm does not run {}: it runs test.* and what changes nothing",
@@ -266,9 +277,11 @@ mod tests {
         }
     }
 
+    /// Checks the counters that simulated minions share. A mark is a `test.echo` of `mark:NAME`,
+    /// which is counted by name. A job that starts twice on one minion counts as `doubled`.
     #[test]
     fn marks_and_duplicate_starts_are_counted() {
-        let tally = ExecutionCounters::default();
+        let counters = ExecutionCounters::default();
         let clock = SystemClock::new();
         let call = |text: &str| Invocation {
             function: "test.echo".into(),
@@ -276,26 +289,26 @@ mod tests {
             keywords: Map::new(),
         };
         for text in ["mark:a", "mark:a", "mark:b", "hello"] {
-            tally.record_call(&call(text), &clock);
+            counters.record_call(&call(text), &clock);
         }
 
-        assert_eq!(["a", "b", "c"].map(|name| tally.mark(name).count), [2, 1, 0]);
+        assert_eq!(["a", "b", "c"].map(|name| counters.mark(name).count), [2, 1, 0]);
 
         // Minion 1 starts the same job twice.
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
         for minion in [1, 2, 1] {
-            tally.record_start(jid, minion, &clock);
+            counters.record_start(jid, minion, &clock);
         }
 
-        assert_eq!((tally.jobs.load(Relaxed), tally.doubled.load(Relaxed)), (3, 1));
+        assert_eq!((counters.jobs.load(Relaxed), counters.doubled.load(Relaxed)), (3, 1));
 
         // Each further start follows an end, so never more than three run at once.
         for minion in 3..9 {
-            tally.record_end(jid);
-            tally.record_start(jid, minion, &clock);
+            counters.record_end(jid);
+            counters.record_start(jid, minion, &clock);
         }
 
-        let mark = tally.job(jid);
-        assert_eq!((mark.count, mark.most), (9, 3), "three at one time");
+        let mark = counters.job(jid);
+        assert_eq!((mark.count, mark.most), (9, 3), "nine starts, at most three running at once");
     }
 }

@@ -22,24 +22,24 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
-/// The number of minions of one worker that may connect at the same time. This is enough for a
-/// latency of a third of a second, and a slow processor finishes that many handshakes within a
-/// second.
+/// The number of minions of one worker process that may connect to masters at the same time. This
+/// many keep the process busy even at a network latency of a third of a second, and a slow
+/// processor still finishes their handshakes within a second.
 const DIAL_SLOTS: usize = 64;
 
-/// The longest time for which a minion may hold a permit to connect. The limit is needed because
-/// the minion or its master may be frozen during the handshake.
+/// The longest time for which a minion may hold one of the limited permits to connect to a master.
+/// The limit is needed because the minion or its master may be frozen during the handshake.
 const DIAL_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest time for which a minion may queue for a permit to connect. It is long because
-/// thousands of other minions may be ahead.
+/// The longest time for which a minion may queue for one of the limited permits to connect to a
+/// master. It is long because thousands of other minions may be ahead.
 pub const DIAL_QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The number of messages that a minion receives while connecting: the master's part of the
 /// handshake, and the status of the minion's key.
 const HANDSHAKE_MESSAGES: u8 = 2;
 
-/// The faults that the swarm has injected into one minion.
+/// The faults that have been injected into one simulated minion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MinionFaults {
     /// Whether the minion is frozen, which means that it is not polled.
@@ -104,7 +104,8 @@ impl Dials {
         self.failed.fetch_add(1, Relaxed);
     }
 
-    /// Waits for a permit to connect. The permit expires after [`DIAL_PERMIT_TIMEOUT`].
+    /// Waits for one of the [`DIAL_SLOTS`] permits that limit how many minions connect at once. The
+    /// permit expires after [`DIAL_PERMIT_TIMEOUT`].
     async fn acquire_permit(&self) -> DialPermit {
         let slots = self.slots.clone();
         let (sender, receiver) = oneshot::channel();
@@ -153,7 +154,8 @@ impl CuttableTransport {
         Self { inner, faults, dials }
     }
 
-    /// Returns a signal that fires at the next cut.
+    /// Returns a signal that fires the next time that an injected fault cuts this minion's
+    /// connections.
     fn cut_signal(&self) -> CutSignal {
         let cuts = self.faults.borrow().cuts;
         CutSignal { faults: self.faults.clone(), cuts }
@@ -169,10 +171,11 @@ struct CutSignal {
 }
 
 impl CutSignal {
-    /// Waits for the next cut and returns the error with which the link fails. Cancel safe.
+    /// Waits until an injected fault cuts the minion's connections, and returns the error with
+    /// which the link then fails. Cancel safe.
     async fn wait(&mut self) -> TransportError {
         let cuts = self.cuts;
-        if self.faults.wait_for(|held| held.cuts != cuts).await.is_err() {
+        if self.faults.wait_for(|faults| faults.cuts != cuts).await.is_err() {
             std::future::pending::<()>().await;
         }
 
@@ -183,7 +186,7 @@ impl CutSignal {
     }
 }
 
-/// The receiving half of a link that can be cut.
+/// The receiving half of a minion's connection, which an injected fault can close.
 struct CuttableReceiver {
     inner: Box<dyn LinkReceiver>,
     cut: CutSignal,
@@ -205,8 +208,11 @@ impl CuttableReceiver {
 
     /// Counts a handshake message, and releases the permit to connect after the last one.
     fn count_handshake_message(&mut self) {
-        self.permit =
-            self.permit.take().filter(|(_, left)| *left > 1).map(|(turn, left)| (turn, left - 1));
+        self.permit = self
+            .permit
+            .take()
+            .filter(|(_, left)| *left > 1)
+            .map(|(permit, left)| (permit, left - 1));
     }
 }
 
@@ -240,7 +246,7 @@ fn handshake_timeout() -> TransportError {
     }
 }
 
-/// The sending half of a link that can be cut.
+/// The sending half of a minion's connection, which an injected fault can close.
 struct CuttableSender {
     inner: Box<dyn LinkSender>,
     cut: CutSignal,
@@ -326,6 +332,8 @@ mod tests {
         assert_eq!(steps.load(Relaxed), 100);
     }
 
+    /// Checks that simulated minions have at most `DIAL_SLOTS` handshakes in progress, and that a
+    /// slot is freed when its handshake ends or its link is dropped.
     #[tokio::test]
     async fn concurrent_dials_are_limited_and_a_finished_handshake_frees_a_slot() {
         let network = MemoryNetwork::new();
@@ -339,31 +347,31 @@ mod tests {
         // Take every slot with a link whose handshake is not finished.
         let mut links = Vec::new();
         for _ in 0..DIAL_SLOTS {
-            links.push(transport.dial(&address).await.expect("its turn"));
+            links.push(transport.dial(&address).await.expect("a permit is free"));
         }
 
         // A further dial has to queue.
         let one_more = transport.dial(&address);
         assert!(
             tokio::time::timeout(Duration::from_millis(20), one_more).await.is_err(),
-            "no turn is over"
+            "all permits are still held"
         );
         assert_eq!(
             dials.tried.load(Relaxed),
             DIAL_SLOTS as u64,
-            "a minion that gave up in line has tried nothing"
+            "a dial that gave up in the queue is not counted as an attempt"
         );
 
         // Finishing the first link's handshake frees a slot, and so does dropping a link.
-        let mut master = listener.accept().await.expect("the first");
+        let mut master = listener.accept().await.expect("the first link is accepted");
         for _ in 0..HANDSHAKE_MESSAGES {
-            master.sender.send(Bytes::from_static(b"word")).await.expect("it leaves");
-            links[0].receiver.recv().await.expect("it comes");
+            master.sender.send(Bytes::from_static(b"word")).await.expect("the message is sent");
+            links[0].receiver.recv().await.expect("the message arrives");
         }
 
-        links.push(transport.dial(&address).await.expect("the first one stands"));
+        links.push(transport.dial(&address).await.expect("the finished handshake freed a permit"));
         drop(links.swap_remove(1));
-        transport.dial(&address).await.expect("the second one is gone");
+        transport.dial(&address).await.expect("the dropped link freed a permit");
     }
 
     #[tokio::test(start_paused = true)]
@@ -374,14 +382,14 @@ mod tests {
         let mut frozen: Vec<_> =
             (0..DIAL_SLOTS).map(|_| Box::pin(dials.acquire_permit())).collect();
         for waiting in &mut frozen {
-            assert!(futures::poll!(waiting).is_pending(), "it is in line");
+            assert!(futures::poll!(waiting).is_pending(), "the minion is queued");
         }
 
         drop(permits);
         let try_acquire =
             || tokio::time::timeout(DIAL_PERMIT_TIMEOUT * 2 / 3, dials.acquire_permit());
-        assert!(try_acquire().await.is_err(), "they took their turns, and do nothing with them");
-        assert!(try_acquire().await.is_ok(), "their turns are over");
+        assert!(try_acquire().await.is_err(), "the frozen minions hold all permits");
+        assert!(try_acquire().await.is_ok(), "the frozen minions' permits have expired");
     }
 
     #[tokio::test(start_paused = true)]
@@ -393,7 +401,7 @@ mod tests {
         let transport =
             CuttableTransport::new(Arc::new(network.host("minions")), faults, dials.clone());
         let _listener = network.host("master").listen(&address).await.expect("it listens");
-        let mut link = transport.dial(&address).await.expect("it is there");
+        let mut link = transport.dial(&address).await.expect("the master accepts the connection");
         assert_eq!(dials.failed.load(Relaxed), 0);
 
         link.receiver.recv().await.expect_err("the peer is silent");

@@ -17,7 +17,7 @@
 //! - The small files of a worker's minions are stored in one log, and one sync serves all waiting
 //!   writers, like the disk of a single host ([`pool`]).
 //! - A signature that one minion has verified is not verified again by the other minions of the
-//!   worker ([`saltern_wire::testing::memo`]).
+//!   worker ([`saltern_wire::testing::signature_cache`]).
 //! - No minion starts a call while others are still receiving the job ([`call_scheduler`]).
 //!
 //! The last two make up for the fact that real minions have processors of their own.
@@ -56,14 +56,15 @@ pub const MINIONS_MAX: usize = 20_000;
 /// wait for each other.
 pub const WORKERS_MAX: usize = 64;
 
-/// The number of file descriptors that one minion needs. Two are for the session and the
-/// subscription with its master. Two more are for a second master, during a move or as a standby.
+/// The number of file descriptors that one simulated minion needs. Two are for the session and the
+/// job subscription with its master. Two more are for a second master, while the minion switches to
+/// it or keeps it as a standby.
 pub const DESCRIPTORS_PER_MINION: u64 = 4;
 
 /// The number of file descriptors that a worker needs in addition to those of its minions.
 pub const DESCRIPTORS_RESERVED: u64 = 200;
 
-/// The settings of a swarm.
+/// The settings of a swarm: many simulated minions that run in a few worker processes.
 #[derive(Debug, Clone)]
 pub struct SwarmConfig {
     /// The total number of minions.

@@ -21,12 +21,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
-/// The pause between two batches of minions that are being started.
+/// The pause between starting one group of simulated minions and the next, which limits the start
+/// rate.
 const START_BATCH_PAUSE: Duration = Duration::from_millis(50);
 
 /// The resources that all minions of one worker share.
 pub struct WorkerResources {
-    /// The I/O interfaces. The disk is the worker's pool, which stores all files in one log.
+    /// The I/O interfaces. The disk is a `Pool`, which stores the files of all the worker's minions
+    /// in one log.
     pub io: Io,
     /// The configuration of all minions.
     pub config: Config,
@@ -38,7 +40,8 @@ pub struct WorkerResources {
     pub tally: Arc<ExecutionCounters>,
     /// The counters and the concurrency limit of connection attempts.
     pub dials: Arc<Dials>,
-    /// The scheduler that decides when calls may start.
+    /// The scheduler that holds function calls back until all minions of the worker have received
+    /// the job.
     pub call_scheduler: Arc<CallScheduler>,
     /// The background tasks: the scheduler's loop, and one status watcher per minion.
     tasks: TaskTracker,
@@ -57,7 +60,7 @@ impl WorkerResources {
         });
 
         let facts = facts.as_object().cloned().unwrap_or_default();
-        let tally = Arc::default();
+        let counters = Arc::default();
 
         let dials = Arc::default();
         let tasks = TaskTracker::new();
@@ -67,7 +70,7 @@ impl WorkerResources {
             config: plan.config.clone(),
             facts,
             status_table,
-            tally,
+            tally: counters,
             dials,
             call_scheduler,
             tasks,
@@ -92,13 +95,13 @@ pub struct SwarmMinions {
 
 impl SwarmMinions {
     /// Creates one stopped minion for each of `ids`.
-    pub fn new(shared: WorkerResources, ids: Vec<MinionId>) -> Self {
+    pub fn new(resources: WorkerResources, ids: Vec<MinionId>) -> Self {
         let member = |id| SwarmMinion {
             id,
             faults: watch::Sender::new(MinionFaults::default()),
             agent: None,
         };
-        Self { shared: Arc::new(shared), members: ids.into_iter().map(member).collect() }
+        Self { shared: Arc::new(resources), members: ids.into_iter().map(member).collect() }
     }
 
     /// Returns the numbers of the first `count` minions that satisfy `predicate`.
@@ -123,13 +126,14 @@ impl SwarmMinions {
             // Start the minions of this batch in parallel.
             let mut starting = JoinSet::new();
             for number in numbers {
-                let shared = self.shared.clone();
+                let resources = self.shared.clone();
                 let number = *number;
                 let member = &self.members[number];
                 let id = member.id.clone();
                 let faults = member.faults.subscribe();
                 self.shared.status_table.set_stopped(number, false);
-                starting.spawn(async move { (number, start_agent(&shared, number, id, faults)) });
+                starting
+                    .spawn(async move { (number, start_agent(&resources, number, id, faults)) });
             }
 
             while let Some(started) = starting.join_next().await {
@@ -177,7 +181,7 @@ impl SwarmMinions {
     pub fn cut(&self, count: usize) -> usize {
         let numbers = self.first_matching(count, |member| member.agent.is_some());
         for number in &numbers {
-            self.members[*number].faults.send_modify(|held| held.cuts += 1);
+            self.members[*number].faults.send_modify(|faults| faults.cuts += 1);
         }
         numbers.len()
     }
@@ -190,7 +194,7 @@ impl SwarmMinions {
         });
         for number in &numbers {
             self.shared.status_table.set_frozen(*number, true);
-            self.members[*number].faults.send_modify(|held| held.frozen = true);
+            self.members[*number].faults.send_modify(|faults| faults.frozen = true);
         }
         numbers.len()
     }
@@ -204,13 +208,13 @@ impl SwarmMinions {
 
     fn thaw_one(&self, number: usize) {
         self.shared.status_table.set_frozen(number, false);
-        self.members[number].faults.send_modify(|held| held.frozen = false);
+        self.members[number].faults.send_modify(|faults| faults.frozen = false);
     }
 }
 
 /// Starts the agent of one minion, and a task that copies its status to the status table.
 fn start_agent(
-    shared: &Arc<WorkerResources>,
+    resources: &Arc<WorkerResources>,
     number: usize,
     id: MinionId,
     faults: watch::Receiver<MinionFaults>,
@@ -221,39 +225,42 @@ fn start_agent(
         data_dir: id.as_str().into(),
         id,
         dial_timeout: DIAL_QUEUE_TIMEOUT,
-        ..shared.config.clone()
+        ..resources.config.clone()
     };
 
     // Build the executor. To run states it needs the agent's relay to the master, which is sent to
     // it once the agent has started.
-    let disk: Arc<dyn Disk> = shared.io.disk.clone();
+    let disk: Arc<dyn Disk> = resources.io.disk.clone();
     let outbox = MinionDataDir::at(disk.clone(), &config.data_dir).outbox();
-    let tally = shared.tally.clone();
-    let call_scheduler = shared.call_scheduler.clone();
+    let counters = resources.tally.clone();
+    let call_scheduler = resources.call_scheduler.clone();
     let (relay_sender, relay) = watch::channel(None);
-    let rooted = shared
+    let state_runner = resources
         .roots
         .as_ref()
         .map(|roots| RootedStateRunner { root: roots.join(config.id.as_str()), relay });
     let executor = HarmlessExecutor::new(
         disk,
         outbox,
-        shared.facts.clone(),
-        tally,
+        resources.facts.clone(),
+        counters,
         call_scheduler,
         number,
-        rooted,
+        state_runner,
     );
 
     // Start the agent so that the swarm can cut its links and freeze it.
-    let transport =
-        CuttableTransport::new(shared.io.transport.clone(), faults.clone(), shared.dials.clone());
-    let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
+    let transport = CuttableTransport::new(
+        resources.io.transport.clone(),
+        faults.clone(),
+        resources.dials.clone(),
+    );
+    let io = Io { transport: Arc::new(transport), ..resources.io.clone() };
     let agent = Agent::start_wrapped(config, io, Arc::new(executor), |agent| {
         poll_unless_frozen(agent, faults).boxed()
     })?;
 
     relay_sender.send_replace(Some(agent.relay()));
-    shared.tasks.spawn(track_status(shared.status_table.clone(), number, agent.watch()));
+    resources.tasks.spawn(track_status(resources.status_table.clone(), number, agent.watch()));
     Ok(agent)
 }

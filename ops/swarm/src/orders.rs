@@ -20,10 +20,11 @@
 use saltern_wire::JobId;
 use std::fmt;
 
-/// The maximum length of the name in a `mark NAME` order, in bytes.
+/// The maximum length, in bytes, of the name in the command `mark NAME`, which reports how many
+/// minions ran `test.echo mark:NAME`.
 pub const MARK_LEN_MAX: usize = 64;
 
-/// The number of minions to which an order applies.
+/// The number of simulated minions to which a command such as `stop` or `freeze` applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HowMany {
     /// All minions.
@@ -55,7 +56,7 @@ impl fmt::Display for HowMany {
     }
 }
 
-/// A command to a running swarm.
+/// A command to a running swarm of simulated minions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
     /// Stops minions, which stay offline.
@@ -72,7 +73,8 @@ pub enum Order {
     Thaw,
     /// Reports how many minions ran `test.echo mark:NAME` with this name, and when.
     Mark(String),
-    /// Reports how many minions ran this journalled job, and when.
+    /// Reports how many minions started this job, and when. Only jobs that minions record in their
+    /// journals are counted.
     Job(JobId),
     /// Reports the current statistics.
     Figures,
@@ -80,7 +82,7 @@ pub enum Order {
     Quit,
 }
 
-/// The reason why a line is not a valid order.
+/// The reason why a line is not a valid command to a swarm of simulated minions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
     /// There is no such order.
@@ -103,9 +105,9 @@ pub enum OrderError {
 }
 
 impl Order {
-    /// Parses one line as an order.
+    /// Parses one line, such as `freeze 30%`, as a command to the swarm.
     ///
-    /// Fails if the order is unknown, or if an argument is missing, invalid or superfluous.
+    /// Fails if the command is unknown, or if an argument is missing, invalid or superfluous.
     pub fn parse(line: &str) -> Result<Self, OrderError> {
         let mut words = line.split_whitespace();
         let name = words.next().unwrap_or_default();
@@ -126,6 +128,7 @@ impl Order {
             "thaw" => without_argument(Self::Thaw),
             "figures" => without_argument(Self::Figures),
             "quit" => without_argument(Self::Quit),
+            // `mark` and `job` ask how often the minions have echoed a marker or started a job.
             "mark" => {
                 let name = argument.filter(|name| name.len() <= MARK_LEN_MAX);
                 name.map(|name| Self::Mark(name.into())).ok_or(OrderError::Mark)
@@ -138,9 +141,9 @@ impl Order {
         }
     }
 
-    /// Returns the part of this order that worker `number` (counted from 0) carries out. The swarm
-    /// has `minions` minions, spread evenly over `workers` workers. Orders without a count are
-    /// unchanged.
+    /// Returns the part of this command that worker process `number` (counted from 0) carries out.
+    /// There are `minions` minions, spread evenly over `workers` workers. Commands without a count
+    /// of minions are unchanged.
     pub fn for_worker(&self, number: usize, workers: usize, minions: usize) -> Self {
         let part = |how_many: &HowMany| {
             let count = how_many.of(minions);
@@ -180,7 +183,8 @@ impl fmt::Display for Order {
     }
 }
 
-/// Parses the HOW-MANY argument of an order. A missing argument means `all`.
+/// Parses the argument that says how many minions a command affects: a number, a percentage or
+/// `all`. A missing argument means `all`.
 fn parse_how_many(text: Option<&str>) -> Result<HowMany, OrderError> {
     let Some(text) = text.filter(|text| *text != "all") else { return Ok(HowMany::All) };
     let invalid = || OrderError::HowMany(text.into());

@@ -99,7 +99,8 @@ enum LogWrite {
 }
 
 impl Pool {
-    /// Opens or creates the log at `path`, and loads its files into memory.
+    /// Opens the pool, which stores the files of many simulated minions in one log at `path`, and
+    /// loads them into memory. Creates the log if it is missing.
     ///
     /// Fails if another process has the log open, if the log is damaged anywhere but at its end, or
     /// on an I/O error.
@@ -157,8 +158,9 @@ impl Pool {
         self.state.lock().syncs
     }
 
-    /// Makes one change and returns when it is on disk. On a multi-threaded runtime, the other
-    /// tasks of this thread move to other threads in the meantime.
+    /// Makes one change to the file `path` and returns when it is on disk. `kind` is [`PUT`],
+    /// [`APPEND`] or [`REMOVE`]. On a multi-threaded runtime, the other tasks of this thread move
+    /// to other threads in the meantime.
     fn change(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
         let is_multi_threaded = tokio::runtime::Handle::try_current().is_ok_and(|runtime| {
             runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread
@@ -194,10 +196,13 @@ impl Pool {
     /// Writes and syncs all unsynced records, then wakes the writers that wait for them. The lock
     /// is released during the I/O.
     fn sync<'a>(&'a self, mut state: MutexGuard<'a, PoolState>) -> MutexGuard<'a, PoolState> {
+        // The writers of the queued records wait on `outcome`. Later writers get a new one.
         let outcome = std::mem::take(&mut state.next_sync);
         let needs_compaction = state.log_bytes
             > COMPACTION_BYTES_MIN.max(state.live_bytes.saturating_mul(COMPACTION_RATIO));
         let records = std::mem::take(&mut state.unsynced_records);
+
+        // Append if possible. Rewrite the log if it has grown too large or the last write failed.
         let log = state.log.take();
         let (batch, log) = match log {
             Some(log) if !state.last_write_failed && !needs_compaction => {
@@ -261,7 +266,8 @@ impl Pool {
 }
 
 impl PoolState {
-    /// Applies one record to the files in memory, and updates `live_bytes`.
+    /// Applies one log record to the files in memory, and updates `live_bytes`. `kind` is [`PUT`],
+    /// [`APPEND`] or [`REMOVE`].
     fn apply(&mut self, kind: u8, path: &Path, bytes: &[u8]) {
         let size_of =
             |contents: &Contents| (path.as_os_str().len() + contents.bytes().len()) as u64;
@@ -464,13 +470,15 @@ mod tests {
         assert_eq!(read_file(&pool, "web-1/outbox/2"), None);
     }
 
+    /// The pool stores many files in one append-only log. Checks that a partly written last record
+    /// is dropped without harm, and that damage before it is an error.
     #[test]
     fn a_crash_at_any_byte_loses_the_torn_change_only() {
         let home = tempfile::tempdir().expect("a directory");
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
         pool.replace(Path::new("a"), b"kept").expect("written");
-        let first_record_len = std::fs::metadata(&log).expect("there").len();
+        let first_record_len = std::fs::metadata(&log).expect("the log exists").len();
         pool.append(Path::new("b"), b"torn").expect("written");
         drop(pool);
 
@@ -494,8 +502,8 @@ mod tests {
         // Damage in the first record is an error, because a valid record follows it.
         let mut damaged = bytes;
         damaged[HEADER_BYTES + 1] ^= 1;
-        std::fs::write(&log, &damaged).expect("bent");
-        let error = Pool::open(&log).err().expect("damage is no torn end");
+        std::fs::write(&log, &damaged).expect("the damaged log is written");
+        let error = Pool::open(&log).err().expect("damage before the last record is an error");
         assert!(error.to_string().contains("damaged at byte 0"), "{error}");
     }
 
@@ -512,7 +520,7 @@ mod tests {
             pool.append(Path::new("journal"), &[number]).expect("written");
         }
 
-        assert!(std::fs::metadata(&log).expect("there").len() < 25 << 20);
+        assert!(std::fs::metadata(&log).expect("the log exists").len() < 25 << 20);
         drop(pool);
         let pool = Pool::open(&log).expect("opens");
         let journal: Vec<u8> = (0..40).collect();

@@ -35,8 +35,9 @@ impl RootedStateRunner {
         matches!(function.split('.').next(), Some("state" | "cp" | "pillar" | "config"))
     }
 
-    /// Runs a job below the root directory, as a real minion's job supervisor would, and returns
-    /// its outcome. Waits first for a permit and for the agent to start.
+    /// Runs a job's states below the minion's root directory, and returns the outcome. First waits
+    /// until the limit on concurrent state runs allows another, and until the minion's agent has
+    /// started.
     pub async fn run(mut self, mut work: JobSpec, context: Context) -> Outcome {
         let _permit = RUN_PERMITS.acquire().await;
         let Some(relay) =

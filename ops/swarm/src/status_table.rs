@@ -35,12 +35,13 @@ struct Row {
 #[derive(Debug, Default)]
 struct Rows {
     rows: Vec<Row>,
-    /// The number of times that a minion stopped being ready without having been stopped by the
-    /// swarm.
+    /// The number of times that a minion became unable to receive jobs without having been stopped
+    /// on purpose.
     lost: u64,
     /// The total connection attempts, including those of agents that have exited.
     attempts: u64,
-    /// The last time at which a minion became or stopped being ready, in Unix microseconds.
+    /// The last time at which any minion became able or unable to receive jobs, in Unix
+    /// microseconds.
     ready_since_us: u64,
 }
 
@@ -82,7 +83,8 @@ impl StatusTable {
     /// Records the status that the agent of minion `number` reports. `None` means that the agent
     /// has exited.
     ///
-    /// Sends an event if the master through which the minion is ready has changed.
+    /// Sends an event if the minion has gained, lost or changed the master from which it can
+    /// receive jobs.
     fn record_status(&self, number: usize, status: Option<&Status>) {
         let at_us = self.clock.wall_unix_micros();
         let mut guard = self.rows.lock();
@@ -113,6 +115,8 @@ impl StatusTable {
 
         let minion = row.id.clone();
         let was_stopped = row.stopped;
+
+        // Losing the master counts only if the minion was not stopped on purpose.
         rows.lost += u64::from(master_now.is_none() && !was_stopped);
         if master_before.is_none() || master_now.is_none() {
             rows.ready_since_us = at_us;
@@ -127,7 +131,7 @@ impl StatusTable {
     /// values.
     pub fn figures(&self) -> SwarmStats {
         let rows = self.rows.lock();
-        let mut figures = SwarmStats {
+        let mut stats = SwarmStats {
             at_us: self.clock.wall_unix_micros(),
             minions: rows.rows.len(),
             lost: rows.lost,
@@ -137,33 +141,33 @@ impl StatusTable {
         };
 
         for row in &rows.rows {
-            figures.away += usize::from(row.stopped);
-            figures.frozen += usize::from(row.frozen);
-            figures.attached += usize::from(row.attached.is_some());
-            figures.ready += usize::from(row.ready);
-            figures.standby += usize::from(row.standby);
-            figures.waiting += row.waiting;
+            stats.away += usize::from(row.stopped);
+            stats.frozen += usize::from(row.frozen);
+            stats.attached += usize::from(row.attached.is_some());
+            stats.ready += usize::from(row.ready);
+            stats.standby += usize::from(row.standby);
+            stats.waiting += row.waiting;
 
             if let Some(master) = &row.attached {
-                match figures.masters.get_mut(master) {
+                match stats.masters.get_mut(master) {
                     Some(count) => *count += 1,
-                    None => drop(figures.masters.insert(master.clone(), 1)),
+                    None => drop(stats.masters.insert(master.clone(), 1)),
                 }
             }
 
             match row.key_status {
-                Some(KeyStatus::Pending) => figures.pending += 1,
+                Some(KeyStatus::Pending) => stats.pending += 1,
                 Some(
                     KeyStatus::Rejected
                     | KeyStatus::Denied
                     | KeyStatus::Cloned
                     | KeyStatus::Deleted,
-                ) => figures.refused += 1,
+                ) => stats.refused += 1,
                 Some(KeyStatus::Accepted { .. }) | None => {}
             }
         }
 
-        figures
+        stats
     }
 }
 
@@ -194,7 +198,8 @@ mod tests {
     use saltern_wire::io::Address;
     use tokio::sync::mpsc;
 
-    /// Returns the status of an accepted minion that is connected to `master`.
+    /// Returns the status of an accepted minion that is connected to `master`. `subscribed` is
+    /// whether it also receives that master's job publications.
     fn status(master: Option<&str>, subscribed: bool) -> Status {
         let attached = |name: &str| Attached {
             master: MasterId(1),
@@ -227,7 +232,7 @@ mod tests {
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (0, 4),
-            "it works through that one now"
+            "the standby master has become the primary"
         );
 
         status_table.record_status(0, None);
@@ -235,10 +240,13 @@ mod tests {
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (1, 5),
-            "a new life begins at nothing"
+            "the restarted agent's attempt is added to the total"
         );
     }
 
+    /// Checks the statistics and events of the table that tracks simulated minions. `status` takes
+    /// the minion's master and whether it has subscribed to broadcasts. `away` counts stopped
+    /// minions.
     #[test]
     fn a_minion_is_ready_once_subscribed_and_counts_as_lost_unless_stopped_on_purpose() {
         let (events, mut received) = mpsc::unbounded_channel();
@@ -252,8 +260,8 @@ mod tests {
             status_table.record_status(number, Some(&status(Some("a"), true)));
         }
 
-        let figures = status_table.figures();
-        assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (2, 2, 0, 0));
+        let stats = status_table.figures();
+        assert_eq!((stats.attached, stats.ready, stats.away, stats.lost), (2, 2, 0, 0));
 
         // web-1 moves to its standby master without a gap, and then loses it. web-2 is stopped on
         // purpose, so only web-1 counts as lost.
@@ -261,8 +269,8 @@ mod tests {
         status_table.record_status(0, Some(&status(None, false)));
         status_table.set_stopped(1, true);
         status_table.record_status(1, None);
-        let figures = status_table.figures();
-        assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (0, 0, 1, 1));
+        let stats = status_table.figures();
+        assert_eq!((stats.attached, stats.ready, stats.away, stats.lost), (0, 0, 1, 1));
 
         // Each change of a minion's master produced one event.
         let mut masters = Vec::new();
@@ -270,7 +278,7 @@ mod tests {
             masters.push((event.minion, event.master));
         }
 
-        assert_eq!(figures.attempts, 2, "one each");
+        assert_eq!(stats.attempts, 2, "one attempt per minion");
         let expected = [
             ("web-1", Some("a")),
             ("web-2", Some("a")),

@@ -32,7 +32,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 /// The capacity of the queue of lines from the workers. Workers block when it is full.
 const LINES_MAX: usize = 4096;
 
-/// The capacity of the queue of orders. Senders wait when it is full.
+/// The capacity of the queue of commands to the swarm. Senders wait when it is full.
 const ORDERS_MAX: usize = 64;
 
 /// An error that ends a swarm. Each message is one line.
@@ -67,7 +67,7 @@ pub enum SwarmSupervisorError {
     Io(#[from] std::io::Error),
 }
 
-/// An order that the supervisor has received.
+/// A command, such as `stop` or `freeze`, that the swarm's parent process has received.
 struct OrderRequest {
     order: Order,
     /// The channel for a copy of the reply, if the order came from the control socket.
@@ -80,7 +80,7 @@ enum WorkerMessage {
     Exited(usize, std::io::Result<ExitStatus>),
 }
 
-/// An order that was sent to the workers and has not been answered by all of them.
+/// A command that was sent to the worker processes and has not been answered by all of them.
 struct OrderInFlight {
     /// The sum of the replies so far.
     done: SwarmCommandResult,
@@ -89,7 +89,7 @@ struct OrderInFlight {
     reply: Option<oneshot::Sender<SwarmLine>>,
 }
 
-/// The state of the supervisor's main loop.
+/// The state of the main loop of the swarm's parent process, which starts and controls the workers.
 struct Supervisor {
     plan: SwarmConfig,
     workers: Vec<ChildStdin>,
@@ -99,11 +99,14 @@ struct Supervisor {
     in_flight: Option<OrderInFlight>,
 }
 
-/// Runs a swarm until a `quit` order, SIGTERM or SIGINT. Closing standard input does not stop it.
-/// Each worker is started as `program` with `arguments` and `--worker <number>`.
+/// Runs a swarm of simulated minions until a `quit` command, SIGTERM or SIGINT. Closing standard
+/// input does not stop it.
 ///
-/// Fails if a worker cannot be started or exits by itself, or if the signal handlers or the
-/// `control` socket cannot be set up.
+/// Each worker process is started as `program` with `arguments` and `--worker <number>`. Commands
+/// are read from standard input and, if `control` is set, from a Unix socket at that path.
+///
+/// Fails if a worker cannot be started or exits by itself, or if the signal handlers or the socket
+/// cannot be set up.
 pub async fn run(
     plan: SwarmConfig,
     program: &Path,
@@ -240,7 +243,8 @@ impl Supervisor {
         }
     }
 
-    /// Queues an order for the workers. Returns `true` if the order is `quit`, which is not queued.
+    /// Queues a command for the worker processes. Returns `true` if the command is `quit`, which is
+    /// not queued.
     async fn handle_order(&mut self, request: OrderRequest) -> Result<bool, SwarmSupervisorError> {
         if request.order == Order::Quit {
             return Ok(true);
@@ -249,7 +253,8 @@ impl Supervisor {
         self.send_next_order().await.map(|()| false)
     }
 
-    /// Sends each worker its part of the next queued order, unless an order is still in flight.
+    /// Sends each worker process its part of the next queued command, unless the previous command
+    /// is still unanswered.
     async fn send_next_order(&mut self) -> Result<(), SwarmSupervisorError> {
         if self.in_flight.is_some() {
             return Ok(());
@@ -308,8 +313,8 @@ async fn forward_worker_output(
     let _ = messages.send(WorkerMessage::Exited(number, child.wait().await)).await;
 }
 
-/// Reads orders from standard input and forwards them to the supervisor. Prints an error for each
-/// invalid line.
+/// Reads commands, one per line, from `input` and forwards them to `orders`. Prints an error for
+/// each invalid line.
 async fn read_orders(input: impl AsyncBufRead + Unpin, orders: mpsc::Sender<OrderRequest>) {
     let mut lines = input.lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -335,8 +340,8 @@ async fn serve_control_socket(
     }
 }
 
-/// Reads orders from one control connection and writes one reply for each, until the client
-/// disconnects.
+/// Reads commands from one connection to the control socket and writes one reply for each, until
+/// the client disconnects.
 async fn serve_control_connection(mut stream: UnixStream, orders: mpsc::Sender<OrderRequest>) {
     let (read, mut write) = stream.split();
     let mut lines = BufReader::new(read).lines();

@@ -84,12 +84,13 @@ fn processor_us() -> Option<u64> {
     Some((stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second().max(1))
 }
 
-/// Runs worker `number` (counted from 0) of a swarm, until a `quit` order or the end of standard
-/// input.
+/// Runs worker process `number` (counted from 0) with its share of the simulated minions, until a
+/// `quit` command or the end of standard input.
 ///
-/// Fails if the prefix yields invalid minion ids, if files or sockets cannot be used, or if a
-/// minion does not start.
+/// Fails if the configured id prefix yields invalid minion ids, if files or sockets cannot be used,
+/// or if a minion does not start.
 pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
+    // Let the minions share signature checks, since they all receive the same broadcasts.
     signature_cache::enable(SIGNATURES_MAX);
     let ids =
         plan.minions_of(number).map(|minion| MinionId::new(format!("{}-{minion}", plan.prefix)));
@@ -111,11 +112,11 @@ pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
     let names = ids.iter().map(ToString::to_string);
     let status_table =
         Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
-    let shared = WorkerResources::new(&plan, io, status_table.clone());
+    let resources = WorkerResources::new(&plan, io, status_table.clone());
     let counters = Arc::new(WorkerCounters {
         status_table,
-        tally: shared.tally.clone(),
-        dials: shared.dials.clone(),
+        tally: resources.tally.clone(),
+        dials: resources.dials.clone(),
         pool,
     });
 
@@ -123,7 +124,7 @@ pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
     let tasks = TaskTracker::new();
     tasks.spawn(write_lines(line_receiver));
     tasks.spawn(report_figures(plan.report_interval, counters.clone(), lines.clone()));
-    let mut minions = SwarmMinions::new(shared, ids);
+    let mut minions = SwarmMinions::new(resources, ids);
     run_orders(&plan, &mut minions, &counters, &lines, clock.as_ref()).await?;
 
     // Stop the minions, with a timeout. The last reply is still being written, and the supervisor
@@ -132,8 +133,8 @@ pub async fn run(plan: SwarmConfig, number: usize) -> Result<(), WorkerError> {
     Ok(())
 }
 
-/// Starts all minions, then carries out the orders from standard input until `quit` or the end of
-/// the input. Sends one reply per order to `lines`.
+/// Starts all minions, then carries out the commands from standard input until `quit` or the end of
+/// the input. Sends one reply per command to `lines`.
 async fn run_orders(
     plan: &SwarmConfig,
     minions: &mut SwarmMinions,
@@ -141,6 +142,7 @@ async fn run_orders(
     lines: &UnboundedSender<SwarmLine>,
     clock: &dyn Clock,
 ) -> Result<(), WorkerError> {
+    // Each worker starts minions at its share of the swarm's rate.
     minions.start((plan.per_second / plan.workers.max(1)).max(1)).await?;
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = orders.next_line().await? {
@@ -160,11 +162,13 @@ async fn run_orders(
         };
         match &order {
             Order::Stop(count) => done.minions = minions.stop(minion_count(*count)).await,
+            // Start all stopped minions, without a rate limit.
             Order::Start => done.minions = minions.start(usize::MAX).await?,
             Order::Restart(count) => done.minions = minions.restart(minion_count(*count)).await?,
             Order::Cut(count) => done.minions = minions.cut(minion_count(*count)),
             Order::Freeze(count) => done.minions = minions.freeze(minion_count(*count)),
             Order::Thaw => done.minions = minions.thaw(),
+            // These two report how often the minions have echoed a marker or started a job.
             Order::Mark(name) => done.mark = Some(counters.tally.mark(name)),
             Order::Job(jid) => done.mark = Some(counters.tally.job(*jid)),
             Order::Figures => done.figures = Some(Box::new(counters.figures())),
@@ -178,7 +182,7 @@ async fn run_orders(
     Ok(())
 }
 
-/// Converts the count of an order to a number of minions. The supervisor has already resolved
+/// Converts the count in a command to a number of minions. The parent process has already resolved
 /// percentages and `all`.
 fn minion_count(how_many: HowMany) -> usize {
     how_many.of(crate::MINIONS_MAX)

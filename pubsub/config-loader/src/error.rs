@@ -35,7 +35,8 @@ pub enum ConfigLoadError {
         cause: String,
     },
 
-    /// Files have unknown keys. There is one message for each, with its location and advice.
+    /// Unknown configuration keys in one or more files. There is one message for each key, with its
+    /// location and advice.
     #[error("{}", .0.join("\n"))]
     UnknownKeys(Vec<String>),
 
@@ -58,26 +59,26 @@ pub enum ConfigLoadError {
     },
 }
 
-/// The reason why an environment variable or a flag could not set a key.
+/// The reason why an environment variable or a flag could not set a configuration key.
 #[derive(Debug, thiserror::Error)]
 pub enum TextValueError {
-    /// There is no such key. The message says what to do instead.
+    /// An unknown configuration key. The message says what to do instead.
     #[error("{0}")]
     UnknownKey(String),
 
-    /// The key takes an integer that is not negative.
+    /// A value that is not a non-negative integer, for a setting that needs one.
     #[error("{0:?} is not a whole number")]
     NotInteger(String),
 
-    /// The key takes `true` or `false`.
+    /// A value other than `true` or `false`, for a boolean setting.
     #[error("{0:?} is neither true nor false")]
     NotBoolean(String),
 
-    /// The key takes a list or a mapping.
+    /// An attempt to set a list or mapping, which only a configuration file can do.
     #[error("this key can only be set in a configuration file")]
     FileOnly,
 
-    /// The value has the right type, but the key does not accept it.
+    /// A value that has the right type, but that the setting does not accept.
     #[error(transparent)]
     Invalid(serde_json::Error),
 }

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 /// image from being read into memory.
 pub const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Reads and merges the main file and its drop-in files.
+/// Reads the main configuration file and its drop-in files, and merges them so that later files
+/// win. If `main_file` is `None`, the program's default file is used.
 pub(crate) fn read_files<S: Schema>(main_file: Option<&Path>) -> Result<S, ConfigLoadError> {
     let mut merged = S::default();
     let mut unknown_keys = Vec::new();
@@ -33,7 +34,7 @@ pub(crate) fn read_files<S: Schema>(main_file: Option<&Path>) -> Result<S, Confi
     Ok(merged)
 }
 
-/// Parses the text of one file. `path` is used only in error messages.
+/// Parses the text of one configuration file. `path` is used only in error messages.
 ///
 /// A file with nothing but comments sets no keys. Fails if the text is not valid YAML, or has
 /// unknown keys or an invalid value.
@@ -69,7 +70,8 @@ fn describe_parse_error<S: Schema>(
     ConfigLoadError::Parse { path: path.into(), line, cause }
 }
 
-/// Returns the paths of all files, in the order in which they are merged.
+/// Returns the paths of the main configuration file and its drop-in files, in the order in which
+/// they are merged.
 fn list_files<S: Schema>(main_file: Option<&Path>) -> Result<Vec<PathBuf>, ConfigLoadError> {
     let main_path = main_file.unwrap_or(Path::new(S::DEFAULT_FILE));
     let mut paths = Vec::new();

@@ -5,25 +5,26 @@
 
 use serde::de::DeserializeOwned;
 
-/// A struct with one optional field for each key of a program. [`keys!`](crate::keys!) implements
-/// this trait.
+/// A struct with one optional field for each configuration key of a program.
+/// [`keys!`](crate::keys!) implements this trait.
 pub trait KeySet: Default + DeserializeOwned {
-    /// The descriptions of all keys, grouped by subject.
+    /// The descriptions of all configuration keys, grouped by subject.
     const SECTIONS: &'static [Section];
 
-    /// Returns these keys, with each key that `overrides` sets replaced by the value there.
+    /// Returns this configuration, with every setting that is present in `overrides` replaced by
+    /// the value there.
     fn overridden_by(self, overrides: Self) -> Self;
 
-    /// Returns the descriptions of all keys, in the order of their declaration.
+    /// Returns the descriptions of all configuration keys, in the order of their declaration.
     fn keys() -> impl Iterator<Item = &'static Key> {
         Self::SECTIONS.iter().flat_map(|section| section.keys)
     }
 }
 
-/// A group of keys that concern one subject.
+/// A group of configuration keys that concern one subject.
 #[derive(Debug)]
 pub struct Section {
-    /// The heading of the group in the reference.
+    /// The heading of the group on the generated configuration reference page.
     pub title: &'static str,
     /// The keys of the group.
     pub keys: &'static [Key],
@@ -40,13 +41,14 @@ pub struct Key {
     pub value_type: ValueType,
     /// The default value, as YAML, if it is a constant.
     pub default: Option<&'static str>,
-    /// A sentence that says what happens without the key, if it has no constant default.
+    /// A sentence that says what happens if the configuration key is not set. It is used when there
+    /// is no constant default.
     pub unset: Option<&'static str>,
     /// An example of a value, as YAML.
     pub example: Option<&'static str>,
 }
 
-/// The type of a key's value, as an operator writes it.
+/// The type of a configuration key's value, as an operator writes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ValueType {
     /// A string.

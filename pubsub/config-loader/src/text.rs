@@ -6,7 +6,8 @@ use crate::schema::Schema;
 use crate::unknown;
 use serde_json::{Value, json};
 
-/// Reads the variables that begin with the program's prefix. An empty variable counts as unset.
+/// Reads configuration keys from the environment variables that begin with the program's prefix. An
+/// empty variable counts as unset.
 pub(crate) fn read_environment<S: Schema>(
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<S, ConfigLoadError> {
@@ -25,7 +26,8 @@ pub(crate) fn read_environment<S: Schema>(
     Ok(merged)
 }
 
-/// Reads flags, given as pairs of a key's name and the flag's value.
+/// Builds a configuration from command-line flags, given as pairs of a configuration key and its
+/// value.
 ///
 /// Fails with [`ConfigLoadError::Flag`] if a value is invalid.
 pub fn read_flags<S: Schema>(flags: &[(&str, &str)]) -> Result<S, ConfigLoadError> {
@@ -44,7 +46,7 @@ pub fn flag_name(key: &str) -> String {
     format!("--{}", key.replace('_', "-"))
 }
 
-/// Returns a layer in which only the key `name` is set.
+/// Returns a configuration in which only the key `name` is set, to the value parsed from `text`.
 fn read_key<S: Schema>(name: &str, text: &str) -> Result<S, TextValueError> {
     let Some(key) = S::keys().find(|key| key.name == name) else {
         return Err(TextValueError::UnknownKey(unknown::explain::<S>(name)));

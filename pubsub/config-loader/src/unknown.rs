@@ -5,11 +5,12 @@ use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use saltern_wire::value::from_yaml;
 
-/// The largest edit distance at which an unknown key is taken for a typo of a known key.
+/// The largest edit distance at which an unknown configuration key is taken for a typo of a known
+/// one.
 const TYPO_DISTANCE_MAX: usize = 3;
 
-/// Keys of Salt that Saltern does not have. Each row has globs, separated by spaces, and the advice
-/// for the keys that they match. The first matching row is used.
+/// Salt's configuration keys that Saltern does not have. Each row has globs, separated by spaces,
+/// and the advice for the keys that they match. The first matching row is used.
 const SALT_KEYS: &[(&str, &str)] = &[
     (
         "master_type master_alive_interval master_shuffle random_master master_failback* \
@@ -113,7 +114,8 @@ pub(crate) fn explain<S: Schema>(key: &str) -> String {
     }
 }
 
-/// Returns the advice for a key of Salt that Saltern does not have, or `None` for any other key.
+/// Returns advice for the operator if `key` is a Salt setting that Saltern does not have, and
+/// otherwise `None`.
 fn advice_on_salt_key(key: &str) -> Option<&'static str> {
     let matches = |globs: &str| globs.split(' ').any(|glob| Glob::new(glob).matches(key));
     SALT_KEYS.iter().find(|(globs, _)| matches(globs)).map(|(_, advice)| *advice)

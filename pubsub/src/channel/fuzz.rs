@@ -61,6 +61,10 @@ fn encode_chunks(parts: &[&[u8]]) -> Vec<u8> {
         .collect()
 }
 
+/// Fuzzes the reassembly of session messages from chunks. A chunk begins with the flag `MORE` or
+/// `LAST`. The fuzzer's input is a series of chunks, each preceded by a length byte.
+///
+/// The closure returns whether the input was valid and held a message.
 #[test]
 fn fuzz_session_chunks() {
     // Seed the corpus with a ping in one chunk, in two chunks, and both in sequence.

@@ -106,10 +106,10 @@ pub enum Received<T> {
 /// 128 kbit/s. A receiver accepts any chunk size that Noise allows.
 pub const CHUNK_BYTES: usize = 8 * 1024;
 
-/// The flag of a message's last chunk.
+/// The first byte of a chunk that ends its message.
 const LAST: u8 = 0;
 
-/// The flag of every other chunk.
+/// The first byte of a chunk that is followed by more chunks of the same message.
 const MORE: u8 = 1;
 
 /// The sending half of a session.
@@ -138,11 +138,12 @@ impl<T: Encoded> MessageSender<T> {
         self.send_chunks(message, None).await
     }
 
-    /// Sends one message like [`Self::send`], but gives up if the link stalls. The total time is
-    /// not limited.
+    /// Sends one message, but gives up if the link stalls. The total time is not limited. Not
+    /// cancel safe.
     ///
-    /// Fails like [`Self::send`], and with [`TransportError::TimedOut`] if the link does not accept
-    /// the next chunk within `stall_timeout`.
+    /// Fails with [`TransportError::TimedOut`] if the link does not accept the next chunk within
+    /// `stall_timeout`. Also fails if the message is too long, the link or the cipher fails, or an
+    /// earlier send was interrupted.
     pub async fn send_unless_stalled(
         &mut self,
         message: &T,
@@ -169,7 +170,8 @@ impl<T: Encoded> MessageSender<T> {
             return Err(SessionError::Large { peer: self.peer.clone(), len, max });
         }
 
-        // The flag stays set if this future is dropped or fails before the last chunk is sent.
+        // `send_incomplete` stays set if this future is dropped or fails before the last chunk is
+        // sent.
         self.send_incomplete = true;
         let mut chunks = body.chunks(CHUNK_BYTES).peekable();
         let mut plaintext = Vec::with_capacity(1 + len.min(CHUNK_BYTES));
@@ -231,7 +233,8 @@ impl<T: Encoded> MessageReceiver<T> {
     /// Returns the next message, or reports that a long message has advanced by [`CHUNK_BYTES`].
     /// Cancel safe.
     ///
-    /// Fails like [`Self::recv`]. Any error ends the session.
+    /// Fails if the link fails, or if the peer's data cannot be decrypted, is malformed or is too
+    /// long. Any error ends the session.
     pub async fn recv_or_progress(&mut self) -> Result<Received<T>, SessionError> {
         // Progress is counted in bytes, so that a peer cannot keep a session alive with tiny
         // chunks.

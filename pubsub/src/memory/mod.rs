@@ -39,9 +39,9 @@ type Endpoint = (String, u16);
 /// The state of one fan-out (a master's broadcast socket) on the in-memory network.
 #[derive(Default)]
 struct FanoutState {
-    /// The capabilities that may still be used, once each, to subscribe.
+    /// The one-time tokens that may still be used to subscribe.
     admitted: BTreeSet<Capability>,
-    /// Each subscriber's pipe, with the capability that it used.
+    /// Each subscriber's connection, with the one-time token that it subscribed with.
     subscribers: Vec<(Capability, Arc<Pipe>)>,
 }
 
@@ -65,8 +65,8 @@ impl NetworkState {
         !frozen && !self.blocked.contains(&(from.to_owned(), to.to_owned()))
     }
 
-    /// Records a pipe so that the network can later wake or reset it. Forgets dropped pipes
-    /// whenever the list is full.
+    /// Records a pipe (one direction of a connection) so that the network can later wake or reset
+    /// it. Forgets dropped pipes whenever the list would have to grow.
     fn register(&mut self, pipe: &Arc<Pipe>) {
         if self.pipes.len() == self.pipes.capacity() {
             self.pipes.retain(|pipe| pipe.strong_count() > 0);
@@ -99,7 +99,7 @@ impl SharedNetwork {
         self.state.lock().is_route_open(from, to)
     }
 
-    /// Wakes every task that waits for a route.
+    /// Wakes every task that may be waiting for a blocked route between two hosts to reopen.
     fn wake_all(&self) {
         let pipes: Vec<_> = self.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
         for pipe in pipes {

@@ -18,8 +18,8 @@ use tokio::sync::mpsc;
 /// The maximum number of bytes in transit in one direction of a link. Above it, the sender waits.
 const LINK_WINDOW_BYTES: usize = 256 * 1024;
 
-/// The maximum number of bytes queued for one subscriber. Above it, the subscriber is disconnected.
-/// The real ZMTP proxy has the same limit.
+/// The maximum number of bytes queued for one subscriber. Above it, the subscriber is disconnected,
+/// as it is in the ZeroMQ transport.
 const SUBSCRIBER_QUEUE_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
 /// The transport of one host on an in-memory network.
@@ -185,8 +185,9 @@ struct MemoryFanout {
 }
 
 impl MemoryFanout {
-    /// Removes closed subscribers from this fan-out and applies `change` to it. Then releases the
-    /// lock and resets the pipes that `change` returned, with `cause` as the reason.
+    /// Removes closed subscribers from this broadcast socket, and runs `change` on its state under
+    /// the network's lock. `change` returns the connections to reset, which happens after
+    /// unlocking, with `cause` as the reason.
     fn update(&self, change: impl FnOnce(&mut FanoutState) -> Vec<Arc<Pipe>>, cause: &str) {
         let closed: Vec<_> =
             self.subscriber_pipes().into_iter().filter(|pipe| pipe.is_closed()).collect();
@@ -225,6 +226,7 @@ impl Fanout for MemoryFanout {
     }
 
     fn admit(&self, capability: Capability) {
+        // No connection is reset, so the reason is empty.
         self.update(
             |fanout| {
                 fanout.admitted.insert(capability);

@@ -36,8 +36,9 @@ impl Inboxes {
         self.0.lock()
     }
 
-    /// Dispatches one message from the ZMTP proxy. `frames` is a connection id followed by either a
-    /// payload for that connection, or a control message that closes the connection.
+    /// Dispatches one message that arrived on the shared ZeroMQ socket. `frames` is a connection id
+    /// followed by either a payload for that connection's queue, or a control message that closes
+    /// the connection.
     fn deliver(&self, frames: &[Bytes]) {
         let parse_id =
             |frame: &Bytes| frame.as_ref().try_into().ok().map(MuxConnectionId::from_be_bytes);
@@ -63,7 +64,7 @@ impl Inboxes {
 /// A DEALER or SUB socket that all outgoing connections of a transport share. `S` is the socket's
 /// sending half, or `()` for SUB.
 pub(super) struct SharedSocket<S> {
-    /// The multiplexed stream from the ZMTP proxy to this socket.
+    /// The unix stream that carries the messages of all TCP connections to and from this socket.
     pub(super) mux: Mux,
     sender: S,
     next_connection_id: AtomicU64,
@@ -72,8 +73,11 @@ pub(super) struct SharedSocket<S> {
 }
 
 impl<S> SharedSocket<S> {
-    /// Wraps the halves of a socket to which `mux` is connected. Spawns a task that dispatches the
-    /// messages from `receiver` until the returned value is dropped or the mux closes.
+    /// Wraps the two halves of a ZeroMQ socket. `mux` is the stream that carries all connections'
+    /// messages to that socket.
+    ///
+    /// Spawns a task that dispatches the messages from `receiver` until the returned value is
+    /// dropped or `mux` closes.
     fn new(mux: Mux, sender: S, receiver: impl SocketRecv + Send + 'static) -> Arc<Self> {
         let stop = CancellationToken::new();
         let inboxes = Arc::new(Inboxes::default());
@@ -122,8 +126,8 @@ impl Drop for CloseConnectionsOnDrop {
     }
 }
 
-/// Passes each message from the socket to its connection's queue, until `stop` is cancelled, the
-/// mux closes or the socket fails.
+/// Passes each message from the ZeroMQ socket to its connection's queue, until `stop` is cancelled,
+/// or the socket fails or loses the stream that feeds it.
 async fn receive_loop(
     mut receiver: impl SocketRecv,
     close_guard: CloseConnectionsOnDrop,
@@ -145,11 +149,11 @@ async fn receive_loop(
     }
 }
 
-/// A queue to the task that owns the sending half of the DEALER socket. The sessions' flow-control
-/// windows bound the queue.
+/// A queue to the task that owns the sending half of the ZeroMQ DEALER socket. The sessions'
+/// flow-control windows bound the queue.
 ///
-/// An async lock would not work here. It passes to the next waiter, and if that is a frozen minion
-/// of a simulated swarm, the lock is never released.
+/// An async lock around the socket would not work. Load tests run many minions in one process and
+/// stop polling some of them, and a lock that passed to such a minion would never be released.
 pub(super) struct DealerSendQueue(mpsc::UnboundedSender<ZmqMessage>);
 
 impl DealerSendQueue {
@@ -180,7 +184,7 @@ impl SharedSocket<DealerSendQueue> {
 }
 
 /// A cloneable future that yields an open socket or an error message. A separate task opens the
-/// socket, because the caller may be frozen or may stop waiting.
+/// socket, because the caller may stop polling the future or drop it.
 type SocketFuture<S> = Awaited<BoxFuture<'static, Result<Arc<SharedSocket<S>>, String>>>;
 
 /// A socket that is opened when it is needed.
@@ -195,7 +199,7 @@ pub(super) struct ClientSockets {
 }
 
 impl ClientSockets {
-    /// Creates the holder without opening a socket. The sockets will be bound in `dir`.
+    /// Creates the set of client sockets without opening any yet. They will be bound in `dir`.
     pub(super) fn new(dir: Arc<PrivateDirectory>) -> Self {
         Self { dir, dealer: LazySocket::default(), subscriber: LazySocket::default() }
     }
@@ -236,7 +240,8 @@ where
     }
 }
 
-/// Binds a DEALER socket in `dir` and connects the ZMTP proxy to it.
+/// Binds a ZeroMQ DEALER socket in `dir`, and connects the unix stream over which the messages of
+/// all sessions reach it.
 async fn open_dealer(
     dir: Arc<PrivateDirectory>,
 ) -> std::io::Result<Arc<SharedSocket<DealerSendQueue>>> {
@@ -257,7 +262,8 @@ async fn open_dealer(
     Ok(SharedSocket::new(mux, dealer, receiver))
 }
 
-/// Binds a SUB socket in `dir` and connects the ZMTP proxy to it.
+/// Binds a ZeroMQ SUB socket in `dir`, and connects the unix stream over which the messages of all
+/// subscriptions reach it.
 async fn open_subscriber(dir: Arc<PrivateDirectory>) -> std::io::Result<Arc<SharedSocket<()>>> {
     let (private_listener, path) = dir.listen()?;
     let mut socket = SubSocket::new();
@@ -285,7 +291,7 @@ mod tests {
     /// Returns the next message from `queue`, or `None` if the queue is closed. Panics after 20
     /// seconds.
     async fn next(queue: &mut mpsc::UnboundedReceiver<Bytes>) -> Option<Bytes> {
-        tokio::time::timeout(Duration::from_secs(20), queue.recv()).await.expect("something comes")
+        tokio::time::timeout(Duration::from_secs(20), queue.recv()).await.expect("no timeout")
     }
 
     #[tokio::test]
@@ -302,18 +308,18 @@ mod tests {
                 .mux
                 .sender(connection_id)
                 .send(encode_message(body.as_bytes()))
-                .expect("it is carried");
+                .expect("the stream is open");
         }
 
-        socket.mux.sender(one).send(control_message(CLOSED)).expect("it is carried");
-        socket.mux.sender(one).send(encode_message(b"late")).expect("it is carried");
+        socket.mux.sender(one).send(control_message(CLOSED)).expect("the stream is open");
+        socket.mux.sender(one).send(encode_message(b"late")).expect("the stream is open");
         assert_eq!(next(&mut first).await.as_deref(), Some(b"a".as_slice()));
         assert_eq!(next(&mut first).await.as_deref(), Some(b"c".as_slice()));
         assert_eq!(next(&mut first).await, None, "nothing comes after its end");
         assert_eq!(
             next(&mut second).await.as_deref(),
             Some(b"b".as_slice()),
-            "the other one goes on"
+            "the other connection stays open"
         );
     }
 
@@ -327,7 +333,7 @@ mod tests {
         assert_eq!(next(&mut queue).await, None);
 
         let (_, mut late) = socket.register_connection();
-        assert_eq!(next(&mut late).await, None, "one that comes after the end is over at once");
+        assert_eq!(next(&mut late).await, None, "a connection on a closed socket ends at once");
         let new = sockets.dealer().await.expect("a new one");
         assert!(!Arc::ptr_eq(&socket, &new) && !new.mux.closed_token().is_cancelled());
     }

@@ -35,8 +35,11 @@ pub(super) async fn dial(
     .await
 }
 
-/// Connects to a master, performs the ZMTP handshake and starts the relay task. The caller applies
-/// the overall timeout.
+/// Connects to a master, performs the ZMTP handshake, and starts a task that relays messages
+/// between the TCP connection and the shared ZeroMQ socket.
+///
+/// The caller applies the overall timeout. `reached_address` receives the master's IP address, so
+/// that the caller can report it after a timeout.
 async fn open(
     address: &Address,
     limits: &ConnectionLimits,
@@ -62,10 +65,10 @@ async fn open(
     let read_ahead = reader.into_buffer();
     let socket = sockets.dealer().await.map_err(closed)?;
     let (connection_id, queue) = socket.register_connection();
-    let flow = LinkState::new(peer.clone());
+    let link_state = LinkState::new(peer.clone());
     let streams = RelayStreams { tcp, read_ahead, mux_channel: socket.mux.channel(connection_id) };
     let connection = RelayConnection {
-        flow: flow.clone(),
+        flow: link_state.clone(),
         permit: None,
         peer: master,
         port: master.port(),
@@ -74,25 +77,25 @@ async fn open(
 
     // Relay messages between the TCP connection and the DEALER in the background.
     let task_socket = socket.clone();
-    let task_flow = flow.clone();
+    let task_link_state = link_state.clone();
     let violation_log = violation_log.clone();
     tokio::spawn(async move {
         relay(streams, connection, violation_log).await;
         // The last messages may still be passing through the socket, so keep it open until the link
         // is dropped.
-        task_flow.dropped().await;
+        task_link_state.dropped().await;
         drop(task_socket);
     });
 
-    let guard = Arc::new(LinkGuard(flow.clone()));
+    let guard = Arc::new(LinkGuard(link_state.clone()));
     Ok(Link {
         sender: Box::new(DealerLinkSender {
-            flow: flow.clone(),
+            flow: link_state.clone(),
             connection_id,
             socket,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(ZmqLinkReceiver { flow, queue, _guard: guard }),
+        receiver: Box::new(ZmqLinkReceiver { flow: link_state, queue, _guard: guard }),
         peer,
     })
 }

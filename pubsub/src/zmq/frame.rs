@@ -25,7 +25,7 @@ pub(super) const GREETING_BYTES: usize = 64;
 /// other ZeroMQ implementations add.
 pub(super) const READY_BYTES_MAX: usize = 512;
 
-/// The maximum length of the context that a heartbeat carries, in bytes.
+/// The maximum length of a ZMTP heartbeat's context, the opaque bytes that the reply echoes.
 const HEARTBEAT_CONTEXT_BYTES_MAX: usize = 16;
 
 /// The frame flag which indicates that more frames of the same message follow.
@@ -72,7 +72,8 @@ pub enum FrameError {
     /// The peer sent a message of several frames. Saltern's messages have exactly one.
     #[error("a message of several frames")]
     Multipart,
-    /// A subscriber's first message does not contain a capability.
+    /// A subscriber's first message does not contain a capability, the one-time token that allows
+    /// it to subscribe.
     #[error("a first message that is no capability")]
     Subscription,
 }
@@ -131,6 +132,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
         return Err(FrameError::Ready("is missing"));
     }
 
+    // A ZMTP command begins with the length of its name, and the name.
     let mut rest =
         frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
     let mut socket_type = None;
@@ -210,7 +212,7 @@ pub(super) fn take_frame(buffer: &mut BytesMut, max: usize) -> Result<Option<Fra
 }
 
 /// Returns how many more bytes are needed to complete the first frame in `buffer`. Returns 1 if the
-/// frame's header is incomplete or invalid.
+/// frame's header is incomplete or invalid, or announces a body of more than `max` bytes.
 pub(super) fn missing_bytes(buffer: &BytesMut, max: usize) -> usize {
     match parse_header(buffer, max) {
         Ok(Some((header, body))) => (header + body).saturating_sub(buffer.len()),
@@ -356,7 +358,7 @@ mod tests {
         assert_eq!(
             check(&empty),
             Err(FrameError::Ready("names no socket type")),
-            "an empty identity is none"
+            "an empty identity is ignored"
         );
     }
 
@@ -382,7 +384,11 @@ mod tests {
             Some(b"\x04\x05\x04PONG".as_slice())
         );
         assert_eq!(reply(b"\x04\x06\x04PING\x00"), None, "without its time to live");
-        assert_eq!(reply(&encode_message(b"\x04PING\x00\x00")), None, "a message is none");
+        assert_eq!(
+            reply(&encode_message(b"\x04PING\x00\x00")),
+            None,
+            "a message is not a heartbeat"
+        );
         assert_eq!(reply(b"\x04\x05\x04PONG"), None);
 
         let long = [b"\x04\x18\x04PING\x00\x00".as_slice(), &[7; 17]].concat();

@@ -36,6 +36,8 @@ fn parse_buffered(parsed: &mut ParsedConnection, buffer: &mut BytesMut) -> Resul
     loop {
         let max = if parsed.ready { BODY_BYTES_MAX } else { READY_BYTES_MAX };
         let needed = missing_bytes(buffer, max);
+
+        // A ZMTP frame header has at most 9 bytes: the flags and an 8-byte length.
         assert!(needed <= max + 9, "{needed} bytes are asked for");
 
         let Some(frame) = take_frame(buffer, max)? else { return Ok(()) };
@@ -49,7 +51,7 @@ fn parse_buffered(parsed: &mut ParsedConnection, buffer: &mut BytesMut) -> Resul
             assert_eq!(
                 reparsed.as_ref().map(|frame| frame.body()),
                 Some(frame.body()),
-                "it goes out as it came in"
+                "a message survives re-encoding"
             );
             parsed.messages.push(frame.body().to_vec());
         } else {

@@ -28,16 +28,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The time that a connection has to authenticate when other connections need its permit. A
-/// handshake takes milliseconds, and this also allows for a few round trips around the earth.
+/// The time that a connection has to authenticate before it may be evicted for any new connection,
+/// when the port is at a connection limit. A handshake takes milliseconds, and this also allows for
+/// a few round trips around the earth.
 const AUTHENTICATION_GRACE: Duration = Duration::from_secs(1);
 
-/// The number of tracked sources at which those without open connections are forgotten. Their rate
-/// limit then starts afresh.
+/// The number of tracked source addresses at which those without open connections are forgotten.
+/// Their rate limit then starts afresh.
 const SOURCES_MAX: usize = 4096;
 
-/// Returns the source under which `address` is counted for limits: an IPv4 address itself, or the
-/// /64 network of an IPv6 address.
+/// Returns the address under which a peer is counted for connection limits: an IPv4 address itself,
+/// or the /64 network of an IPv6 address.
 pub fn source_network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => address.into(),
@@ -51,7 +52,8 @@ struct SourceUsage {
     connections: usize,
     /// The unauthenticated connections, keyed by connection number, so the oldest comes first.
     unauthenticated: BTreeMap<u64, UnauthenticatedConnection>,
-    /// The source's token bucket, in thousandths of a connection.
+    /// The token bucket that limits this source address's rate of new connections, in thousandths
+    /// of a connection.
     millitokens: u64,
     /// The monotonic time at which the token bucket was last refilled.
     refilled_at: Duration,
@@ -63,7 +65,7 @@ struct UnauthenticatedConnection {
     evicted: CancellationToken,
 }
 
-/// The counts of open connections on one port, in total and per source.
+/// The counts of open connections on one port, in total and per source address.
 #[derive(Default)]
 struct Occupancy {
     connections: usize,
@@ -142,8 +144,8 @@ enum ConnectionLimitError {
 }
 
 impl Occupancy {
-    /// Counts a new connection from the source `from`, evicting an unauthenticated connection if
-    /// necessary.
+    /// Counts a new connection from the source address `from`, evicting an unauthenticated
+    /// connection if necessary.
     ///
     /// Returns the connection's number and a token that is cancelled if it is evicted later. Fails
     /// with the limit that prevents its admission.
@@ -195,6 +197,8 @@ impl Occupancy {
         {
             return Err(ConnectionLimitError::Unauthenticated);
         }
+
+        // Borrow the source again after the evictions. It was inserted above.
         let Some(source) = self.sources.get_mut(&from) else {
             return Err(ConnectionLimitError::Unauthenticated);
         };
@@ -213,8 +217,9 @@ impl Occupancy {
         Ok((number, evicted))
     }
 
-    /// Tries to free a slot for a new connection whose source has `own_unauthenticated`
-    /// unauthenticated connections. Returns whether a connection was evicted.
+    /// Tries to make space for a new connection by evicting an unauthenticated one, and returns
+    /// whether it did. `own_unauthenticated` is the number of unauthenticated connections from the
+    /// new connection's source address.
     ///
     /// The candidate is the oldest unauthenticated connection of the source that has the most. It
     /// is evicted if its source has more than the new connection's source, or if its grace period
@@ -256,7 +261,7 @@ pub(super) struct Permit {
 }
 
 impl Permit {
-    /// Records that the peer has proved its identity or presented a valid capability. The
+    /// Records that the peer has proved its identity or presented a valid subscription token. The
     /// connection can no longer be evicted.
     pub(super) fn mark_authenticated(&mut self) {
         if !self.authenticated {
@@ -310,6 +315,8 @@ mod tests {
         }
     }
 
+    /// Checks the limits on connections per address and in total, and that dropping a connection's
+    /// permit frees its place. `NEAR` and `FAR` are two source addresses.
     #[test]
     fn permits_are_limited_and_released_on_drop() {
         let limiter = limiter(ConnectionLimits {
@@ -317,12 +324,15 @@ mod tests {
             connections_per_address_max: 2,
             ..limits()
         });
-        let [mut first, second] = [(); 2].map(|()| limiter.try_admit(NEAR).expect("room"));
+        let [mut first, second] = [(); 2].map(|()| limiter.try_admit(NEAR).expect("a permit"));
         first.mark_authenticated();
-        assert!(limiter.try_admit(NEAR).is_none(), "two from one address, of this machine or not");
+        assert!(
+            limiter.try_admit(NEAR).is_none(),
+            "the limit per address also applies to localhost"
+        );
 
-        let third = limiter.try_admit(FAR).expect("room");
-        assert!(limiter.try_admit(FAR).is_none(), "full");
+        let third = limiter.try_admit(FAR).expect("a permit");
+        assert!(limiter.try_admit(FAR).is_none(), "the total limit is reached");
         drop(second);
         assert!(limiter.try_admit(FAR).is_some());
 
@@ -346,34 +356,38 @@ mod tests {
         );
     }
 
+    /// Checks that one address (`NEAR`) cannot lock out another (`FAR`) by filling all slots for
+    /// unauthenticated connections.
     #[test]
     fn a_flood_from_one_source_is_evicted_for_other_sources() {
         let limiter = limiter(ConnectionLimits { unauthenticated_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let flood: Vec<_> =
-            (0..4).map(|_| limiter.try_admit_at(NEAR, now).expect("room")).collect();
+            (0..4).map(|_| limiter.try_admit_at(NEAR, now).expect("a permit")).collect();
         assert!(limiter.try_admit_at(NEAR, now).is_none(), "its source is at the limit");
 
         // A connection from another source evicts the oldest connection of the flood.
-        let mut far = limiter.try_admit_at(FAR, now).expect("another source");
+        let mut remote = limiter.try_admit_at(FAR, now).expect("another source");
         let evicted = |permit: &Permit| permit.eviction_token().is_cancelled();
         assert_eq!(
             flood.iter().map(evicted).collect::<Vec<_>>(),
             [true, false, false, false],
-            "the oldest"
+            "only the oldest is evicted"
         );
 
         // Authenticating frees an unauthenticated slot.
-        far.mark_authenticated();
-        assert!(!far.eviction_token().is_cancelled());
-        let _next = limiter.try_admit_at(NEAR, now).expect("a place is free again");
+        remote.mark_authenticated();
+        assert!(!remote.eviction_token().is_cancelled());
+        let _next = limiter.try_admit_at(NEAR, now).expect("a slot is free again");
         assert!(limiter.try_admit_at(NEAR, now + AUTHENTICATION_GRACE / 2).is_none());
 
         // After the grace period, a source can evict its own connections.
         let _later = limiter
             .try_admit_at(NEAR, now + AUTHENTICATION_GRACE)
-            .expect("they have had their time");
+            .expect("the grace period is over");
         assert!(evicted(&flood[1]) && !evicted(&flood[2]));
+
+        // Only `_next` and `_later` remain unauthenticated.
         drop(flood);
         assert_eq!(limiter.occupancy.lock().unauthenticated, 2);
     }
@@ -382,13 +396,14 @@ mod tests {
     fn an_unauthenticated_connection_is_evicted_at_the_total_limit() {
         let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let mut authenticated = limiter.try_admit_at(FAR, now).expect("room");
+        let mut authenticated = limiter.try_admit_at(FAR, now).expect("a permit");
         authenticated.mark_authenticated();
         let flood: Vec<_> =
-            (0..3).map(|_| limiter.try_admit_at(NEAR, now).expect("room")).collect();
+            (0..3).map(|_| limiter.try_admit_at(NEAR, now).expect("a permit")).collect();
         assert!(limiter.try_admit_at(NEAR, now).is_none(), "it cannot displace its own source");
 
-        let _other = limiter.try_admit_at(FAR, now).expect("an unproven one is displaced");
+        let _other =
+            limiter.try_admit_at(FAR, now).expect("an unauthenticated connection is evicted");
         assert!(
             flood[0].eviction_token().is_cancelled()
                 && !authenticated.eviction_token().is_cancelled()
@@ -402,7 +417,7 @@ mod tests {
         let admitted_of_20 =
             |address, now| (0..20).filter(|_| limiter.try_admit_at(address, now).is_some()).count();
         assert_eq!(admitted_of_20(NEAR, now), 5);
-        assert_eq!(admitted_of_20(FAR, now), 5, "each source for itself");
+        assert_eq!(admitted_of_20(FAR, now), 5, "each source has its own rate limit");
         assert_eq!(admitted_of_20(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
         assert_eq!(
             admitted_of_20(NEAR, now + Duration::from_secs(60)),

@@ -5,21 +5,20 @@ use saltern_wire::cast;
 use saltern_wire::limits::{FANOUT_FRAME_BYTES_MAX, HANDSHAKE_TIMEOUT_MS};
 use std::time::Duration;
 
-/// The time for which sent bytes may stay unacknowledged, in milliseconds. It is longer than any
-/// rerouting that a session should survive, and shorter than the minute after which an operator
-/// would investigate.
+/// The time for which bytes sent over TCP may stay unacknowledged before the connection is closed,
+/// in milliseconds. It is longer than any rerouting that a session should survive, and shorter than
+/// the minute after which an operator would investigate.
 pub(super) const UNACKNOWLEDGED_MS_MAX: u64 = 20_000;
 
 /// The number of file descriptors that a master needs per minion: one TCP socket for the session
-/// and one for the subscription. Behind the ZMTP proxy, all connections of a port share one stream.
+/// and one for the subscription to broadcasts.
 pub(super) const DESCRIPTORS_PER_MINION: u64 = 2;
 
 /// The number of file descriptors reserved for the rest of the process, such as databases, other
 /// masters and API clients.
 pub(super) const DESCRIPTORS_RESERVED: u64 = 2_000;
 
-/// The limits that the ZMTP proxy enforces on each port. They protect against both attacks and
-/// accidents.
+/// The limits on the TCP connections of each port. They protect against both attacks and accidents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionLimits {
     /// The maximum number of open connections.
@@ -30,9 +29,11 @@ pub struct ConnectionLimits {
     /// Loopback is not exempt. For a fleet on one host, or behind one address, set this to the size
     /// of that fleet.
     pub connections_per_address_max: usize,
-    /// The number of new connections per second that one source may open after using up its burst.
+    /// The number of new connections per second that one source address may open, after it has used
+    /// up `arrivals_per_address_burst`.
     pub arrivals_per_address_per_second: u32,
-    /// The number of new connections that one source may open in a burst.
+    /// The number of new connections that one source address may open at once, before its rate is
+    /// limited.
     pub arrivals_per_address_burst: u32,
     /// The maximum number of connections that have not authenticated yet. Each uses at most a few
     /// tens of KiB.
@@ -44,8 +45,9 @@ pub struct ConnectionLimits {
     /// after a successful handshake. The handshake messages and the first message after them have a
     /// few hundred bytes.
     pub unauthenticated_frame_bytes_max: usize,
-    /// The time within which a peer must send its greeting, its READY command and, if it
-    /// subscribes, its capability. It also limits the duration of an outgoing dial.
+    /// The time within which a peer must send its ZMTP greeting, its READY command and, if it
+    /// subscribes to broadcasts, its one-time token. It also limits the duration of an outgoing
+    /// dial.
     pub handshake_timeout: Duration,
     /// The time for which a write to a peer may be blocked before the peer is disconnected.
     pub stall_timeout: Duration,
@@ -60,20 +62,20 @@ impl ConnectionLimits {
     /// The upper bound on unauthenticated connections. It is enough for a fleet that reconnects all
     /// at once, and costs a few tens of MiB.
     ///
-    /// Any limit on handshakes behind the ZMTP proxy must allow this many, so that the proxy's
-    /// limit is the effective one.
+    /// Code that limits concurrent handshakes at a higher layer must allow at least this many, so
+    /// that this limit is the effective one.
     pub const UNAUTHENTICATED_MAX: usize = 4096;
 
     /// Returns the limit on unauthenticated connections for a port that allows `connections_max` in
-    /// total. When the port is full, those connections can be evicted for new ones.
+    /// total: three quarters of that, but at most [`Self::UNAUTHENTICATED_MAX`].
     pub(super) fn unauthenticated_limit(connections_max: usize) -> usize {
         (connections_max / 4 * 3).clamp(1, Self::UNAUTHENTICATED_MAX)
     }
 }
 
 impl Default for ConnectionLimits {
-    /// Allows as many connections as the process has file descriptors for, split between the two
-    /// ports. One address can never use all of them.
+    /// Allows as many connections as the process has file descriptors for, split between the
+    /// session port and the broadcast port. One address can never use all of them.
     fn default() -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile)
             .current

@@ -29,11 +29,12 @@ use zeromq::{
     RouterRecvHalf, RouterSendHalf, RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage,
 };
 
-/// The ZeroMQ peer identity under which the ZMTP proxy connects to the ROUTER.
+/// The ZeroMQ peer identity of the proxy that forwards all minions' TCP connections to the master's
+/// ROUTER socket.
 const PROXY_IDENTITY: &[u8] = b"gate";
 
-/// The two frames that address one connection at the ROUTER: the ZMTP proxy's identity and the
-/// connection's id.
+/// The two frames that address one minion connection at the ROUTER socket: the identity of the
+/// proxy that forwards all connections, and the connection's id.
 #[derive(Clone)]
 struct RoutingId {
     proxy: Bytes,
@@ -45,7 +46,8 @@ fn parse_connection_id(frame: &[u8]) -> Option<MuxConnectionId> {
     Some(u64::from_be_bytes(frame.try_into().ok()?))
 }
 
-/// The ZMTP proxy's state for the master's session port, shared by all of its connections.
+/// The state of the proxy that validates the traffic on the master's session port and forwards it
+/// to the ROUTER socket. All connections share it.
 struct SessionProxy {
     /// The directory of the ROUTER's unix socket, which must exist as long as the ROUTER does.
     _dir: Arc<PrivateDirectory>,
@@ -54,8 +56,8 @@ struct SessionProxy {
     violation_log: ViolationLog,
     port: u16,
     next_connection_id: AtomicU64,
-    /// The connections that completed the ZMTP handshake, and for which the ROUTER loop has not
-    /// created a link yet.
+    /// The connections that completed the ZMTP handshake, and for which [`route`] has not created a
+    /// [`Link`] yet.
     pending_links: Mutex<BTreeMap<MuxConnectionId, Arc<LinkState>>>,
 }
 
@@ -85,11 +87,12 @@ impl SessionProxy {
         };
 
         // The ROUTER loop picks up this state when the relay reports the connection as opened.
-        let flow = LinkState::new(peer.to_string());
-        self.pending_links.lock().insert(connection_id, flow.clone());
+        let link_state = LinkState::new(peer.to_string());
+        self.pending_links.lock().insert(connection_id, link_state.clone());
         let port = self.port;
         let limits = self.limits.clone();
-        let connection = RelayConnection { flow, permit: Some(permit), peer, port, limits };
+        let connection =
+            RelayConnection { flow: link_state, permit: Some(permit), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
         self.pending_links.lock().remove(&connection_id);
     }
@@ -142,10 +145,12 @@ impl Drop for SessionListener {
     }
 }
 
-/// Binds the master's session port and spawns the tasks that serve it on the caller's runtime.
+/// Binds the master's session port and spawns the tasks that serve it on the caller's runtime. A
+/// proxy accepts the TCP connections, enforces `limits`, and relays their messages to a private
+/// ZeroMQ ROUTER socket.
 ///
-/// Fails if the port or the private ROUTER socket cannot be bound, or if the proxy cannot connect
-/// to the ROUTER.
+/// Fails if the port or the ROUTER socket cannot be bound, or if the proxy cannot connect to the
+/// ROUTER.
 pub(super) async fn listen(
     bind: &Address,
     limits: ConnectionLimits,
@@ -196,8 +201,9 @@ pub(super) async fn listen(
     Ok(Box::new(SessionListener { address, links, port, _closing: listener_closing.drop_guard() }))
 }
 
-/// Runs the ROUTER's receive loop. It creates and removes links as the ZMTP proxy reports
-/// connections, and passes each message to its link. New links are sent to `accepted`.
+/// Receives from the master's ROUTER socket, and passes each message to the [`Link`] of its minion
+/// connection. Control messages report that a TCP connection opened or closed, which creates or
+/// removes its link. New links are sent to `accepted`.
 ///
 /// Returns once `closing` is cancelled and the last link has closed, or if the socket fails.
 async fn route(
@@ -239,15 +245,15 @@ async fn route(
             [proxy, id_frame, _, code] => {
                 let Some(id) = parse_connection_id(id_frame) else { continue };
                 if **code == [OPENED] {
-                    let Some(flow) = session_proxy.pending_links.lock().remove(&id) else {
+                    let Some(link_state) = session_proxy.pending_links.lock().remove(&id) else {
                         continue;
                     };
-                    let (messages, queue) = mpsc::unbounded_channel();
+                    let (inbox, queue) = mpsc::unbounded_channel();
                     let routing_id =
                         RoutingId { proxy: proxy.clone(), connection_id: id_frame.clone() };
-                    let link = routed_link(flow, routing_id, sender.clone(), queue);
+                    let link = routed_link(link_state, routing_id, sender.clone(), queue);
                     if accepted.try_send(link).is_ok() {
-                        links.insert(id, messages);
+                        links.insert(id, inbox);
                     }
                 } else if **code == [CLOSED] {
                     links.remove(&id);
@@ -264,21 +270,21 @@ async fn route(
 /// Builds the master's end of a session link, which sends through `router` and receives from
 /// `queue`.
 fn routed_link(
-    flow: Arc<LinkState>,
+    link_state: Arc<LinkState>,
     routing_id: RoutingId,
     router: RouterSendHalf,
     queue: mpsc::UnboundedReceiver<Bytes>,
 ) -> Link {
-    let guard = Arc::new(LinkGuard(flow.clone()));
+    let guard = Arc::new(LinkGuard(link_state.clone()));
     Link {
         sender: Box::new(RouterLinkSender {
-            flow: flow.clone(),
+            flow: link_state.clone(),
             routing_id,
             router,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(ZmqLinkReceiver { flow: flow.clone(), queue, _guard: guard }),
-        peer: flow.peer.clone(),
+        receiver: Box::new(ZmqLinkReceiver { flow: link_state.clone(), queue, _guard: guard }),
+        peer: link_state.peer.clone(),
     }
 }
 

@@ -72,7 +72,7 @@ pub struct ZmqTransport {
 }
 
 impl ZmqTransport {
-    /// Creates a transport whose ZMTP proxy enforces `limits`.
+    /// Creates a transport that enforces `limits` on its TCP connections.
     ///
     /// Fails if the directory for its private unix sockets cannot be created, either in `/dev/shm`
     /// or in the system's temporary directory.
@@ -83,7 +83,7 @@ impl ZmqTransport {
         Ok(Self { limits, violation_log: ViolationLog::default(), dir, sockets })
     }
 
-    /// Returns the ZMTP proxy's counters of accepted, refused and closed connections, by reason.
+    /// Returns the counters of accepted, refused and closed TCP connections, by reason.
     pub fn counters(&self) -> Arc<ProxyCounters> {
         self.violation_log.counters.clone()
     }

@@ -28,7 +28,7 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// The id of a connection on a multiplexer. Ids are never reused.
+/// The id of one of the connections that share a stream to a zeromq socket. Ids are never reused.
 pub(super) type MuxConnectionId = u64;
 
 /// The maximum number of queued messages that are written to the stream as one batch.
@@ -42,8 +42,8 @@ const COPY_THRESHOLD_BYTES: usize = 2048;
 /// bytes.
 pub(super) type OutgoingFrame = (Bytes, usize);
 
-/// The ZMTP proxy's handle to the multiplexed stream that leads to a zeromq socket. It is cheap to
-/// clone.
+/// A handle to the multiplexer: the one unix stream that carries the messages of all TCP
+/// connections to and from a zeromq socket. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Mux(Arc<MuxState>);
 
@@ -72,12 +72,12 @@ impl Mux {
     /// end closes. `read_ahead` holds the bytes that were already read from `stream`.
     pub(super) fn new(stream: UnixStream, read_ahead: BytesMut) -> Self {
         let (queue, queued) = mpsc::unbounded_channel();
-        let shared = Arc::new(MuxState {
+        let mux_state = Arc::new(MuxState {
             queue,
             channels: Mutex::default(),
             closed: CancellationToken::new(),
         });
-        let close_guard = CloseMuxOnDrop(shared.clone());
+        let close_guard = CloseMuxOnDrop(mux_state.clone());
         tokio::spawn(async move {
             let reason = tokio::select! {
                 reason = write_to_socket(&stream, queued) => reason,
@@ -88,7 +88,7 @@ impl Mux {
             };
             tracing::debug!(%reason, "the stream to a zeromq socket ended");
         });
-        Self(shared)
+        Self(mux_state)
     }
 
     /// Returns a token that is cancelled when the multiplexer has closed.
@@ -138,7 +138,8 @@ impl Drop for MuxChannel {
     }
 }
 
-/// A handle through which one connection sends messages to the zeromq socket behind the ZMTP proxy.
+/// A handle through which one connection sends messages to the zeromq socket that all connections
+/// share.
 #[derive(Clone, Copy)]
 pub(super) struct MuxSender<'a> {
     mux: &'a Mux,
@@ -183,7 +184,7 @@ async fn write_to_socket(
 /// error that ends the loop.
 async fn read_from_socket(
     mut reader: FrameReader<'_, UnixStream>,
-    shared: &MuxState,
+    mux_state: &MuxState,
 ) -> StreamError {
     loop {
         let (connection_id, message) = match read_addressed_message(&mut reader).await {
@@ -192,7 +193,7 @@ async fn read_from_socket(
         };
 
         // Messages for a connection that has ended are dropped.
-        if let Some(channel) = shared.channels.lock().get(&connection_id) {
+        if let Some(channel) = mux_state.channels.lock().get(&connection_id) {
             let _ = channel.send(message);
         }
     }

@@ -14,17 +14,20 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::net::UnixStream;
 
-/// The maximum length of the private directory's path, in bytes. A unix socket's path is limited to
-/// 107 bytes, and this leaves space for the socket's numeric file name.
+/// The maximum length of the path of the directory that holds this process's unix sockets, in
+/// bytes. A unix socket's path is limited to 107 bytes, and this leaves space for the socket's
+/// numeric file name.
 const DIR_BYTES_MAX: usize = 90;
 
 /// The directory in which Linux keeps files in memory.
 const IN_MEMORY_DIR: &str = "/dev/shm";
 
-/// The prefix of every private directory's name.
+/// The prefix of the name of each temporary directory in which a process binds its private unix
+/// sockets.
 const PREFIX: &str = "saltern-gate-";
 
-/// The name of the file in a private directory that the owning process keeps locked while it runs.
+/// The name of the file in a process's directory of unix sockets that the process keeps locked
+/// while it runs.
 const LOCK_FILE: &str = "lock";
 
 /// The directory that holds one transport's private unix sockets. It is removed on drop. If its
@@ -49,7 +52,8 @@ impl PrivateDirectory {
         Self::create_in(Path::new(IN_MEMORY_DIR)).or_else(|_| Self::create_in(&parent))
     }
 
-    /// Removes stale private directories from `parent`, then creates and locks a new one there.
+    /// Creates and locks a directory for this process's unix sockets in `parent`. First removes
+    /// those that dead processes left there.
     fn create_in(parent: &Path) -> std::io::Result<Self> {
         remove_stale(parent);
         loop {
@@ -80,7 +84,7 @@ impl PrivateDirectory {
     }
 }
 
-/// Removes the private directories in `parent` that dead processes left behind. A directory is
+/// Removes the directories of unix sockets that dead processes left in `parent`. A directory is
 /// stale if it belongs to this user and no process holds its lock.
 ///
 /// Errors are ignored, because the next start tries again.

@@ -67,7 +67,7 @@ fn bind_socket(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
 }
 
 /// Accepts connections until `closing` is cancelled. Passes each connection that `limiter` admits
-/// to `serve`, together with its permit.
+/// to `serve`, together with a permit that counts against the limits until it is dropped.
 pub(super) async fn accept(
     listener: TcpListener,
     limiter: Arc<ConnectionLimiter>,
@@ -186,8 +186,8 @@ pub(super) async fn connect(
     Err(last_error)
 }
 
-/// The socket address to which a dial connected, once it has. If the dial then times out, the
-/// violation log needs this address.
+/// The socket address to which an outgoing connection was established, once it has been. If the
+/// handshake then times out, this is the address that is recorded as misbehaving.
 #[derive(Default)]
 pub(super) struct ReachedAddress(OnceLock<SocketAddr>);
 
@@ -205,8 +205,8 @@ impl ReachedAddress {
 
 /// Awaits `dial`, a connection attempt to the master at `address`, for at most `timeout`.
 ///
-/// On a timeout, fails with `TimedOut`. If the TCP connection had already been established, also
-/// records the timeout in the violation log.
+/// On a timeout, fails with `TimedOut`. If `dial` had already connected and stored the peer in
+/// `reached_address`, also records that peer's timeout in `violation_log`.
 pub(super) async fn dial_with_timeout<T>(
     address: &Address,
     timeout: Duration,

@@ -43,7 +43,8 @@ const WRITE_SLICES: usize = 16;
 /// would keep the entire buffer allocated.
 const COPY_THRESHOLD_BYTES: usize = 2048;
 
-/// The reason why the PUB reader closed a subscriber's queue.
+/// The reason why a subscriber's queue of broadcast frames was closed, which disconnects the
+/// subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueCloseReason {
     /// The subscriber did not read fast enough, and its queue exceeded a limit.
@@ -62,7 +63,8 @@ struct Queue {
     close_reason: Option<QueueCloseReason>,
 }
 
-/// One subscriber's queue, between the PUB reader and its subscriber task.
+/// One subscriber's queue of broadcast frames. The task that reads the PUB socket fills it, and the
+/// subscriber's own task writes it to the TCP connection.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberQueue {
     queue: Mutex<Queue>,
@@ -125,9 +127,9 @@ impl Subscribers {
             queue.frames.push_back(welcome);
         }
 
-        let sequence = hub.subscribers.next_number.fetch_add(1, Relaxed);
-        hub.subscribers.queues.lock().insert(sequence, subscriber.clone());
-        Registration { hub: hub.clone(), number: sequence, subscriber }
+        let number = hub.subscribers.next_number.fetch_add(1, Relaxed);
+        hub.subscribers.queues.lock().insert(number, subscriber.clone());
+        Registration { hub: hub.clone(), number, subscriber }
     }
 
     /// Queues a frame for every subscriber, and closes the queues that exceed a limit as a result.
@@ -153,8 +155,8 @@ impl Subscribers {
         }
     }
 
-    /// Disconnects all subscribers because a frame was or may have been lost. The minions then
-    /// catch up over their sessions.
+    /// Disconnects all subscribers because a broadcast was or may have been lost. Each minion then
+    /// fetches what it missed over its two-way session.
     fn disconnect_all(&self) {
         for subscriber in self.queues.lock().values() {
             let mut queue = subscriber.queue.lock();
@@ -264,7 +266,10 @@ pub(super) async fn run(hub: &FanoutHub) -> StreamError {
 }
 
 /// Connects to the PUB socket, subscribes to all frames, and waits for the subscription to take
-/// effect. PUB handles subscriptions in order, so once a probe arrives, every later frame will too.
+/// effect.
+///
+/// PUB never confirms a subscription, so the publisher sends probe messages until one arrives here.
+/// Subscriptions are handled in order, so every later frame will arrive too.
 ///
 /// Returns the stream, the bytes read ahead on it, and the sequence number of the last frame
 /// published before the probe.

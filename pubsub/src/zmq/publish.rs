@@ -43,7 +43,8 @@ use zeromq::{PubSocket, Socket, SocketSend, ZmqMessage};
 /// The first byte of the header that precedes a data frame on the PUB socket.
 pub(super) const DATA: u8 = b'D';
 
-/// The first byte of a probe, which shows the PUB reader that its subscription has taken effect.
+/// The first byte of a probe, a message that is published repeatedly until the PUB socket's only
+/// subscriber receives one. ZeroMQ has no other way to confirm a subscription.
 pub(super) const PROBE: u8 = b'P';
 
 /// The maximum number of bytes that wait to be published, enough for a minute of the largest
@@ -53,28 +54,33 @@ pub(super) const PROBE: u8 = b'P';
 /// fetches what it missed over its session.
 const QUEUE_BYTES_MAX: usize = 128 * FANOUT_FRAME_BYTES_MAX;
 
-/// The number of bytes in flight between the PUB socket and the PUB reader above which publishing
-/// pauses. A single larger frame is still sent.
+/// The number of bytes that were sent to the PUB socket and not yet read from it, above which
+/// publishing pauses. A single larger frame is still sent.
 const IN_FLIGHT_BYTES_MAX: usize = 4 * FANOUT_FRAME_BYTES_MAX;
 
-/// The time between two probes while the PUB reader waits for its subscription to take effect.
+/// The time between two probe messages, which are published until one arrives and so confirms the
+/// internal subscription to the PUB socket.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The longest time that the paused publish loop waits before it checks the bytes in flight again.
+/// The longest time that paused publishing waits before it checks again whether the PUB socket's
+/// reader has caught up.
 const IN_FLIGHT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The pause before the PUB reader reconnects to the PUB socket.
+/// The pause before the task that copies broadcasts from the PUB socket to the subscribers
+/// reconnects to that socket.
 const RECONNECT_AFTER: Duration = Duration::from_millis(100);
 
 /// The state of a capability, the single-use secret with which a minion subscribes.
 enum CapabilityState {
-    /// The capability can still be used for one subscription.
+    /// A subscription token that has not been used yet.
     Unused,
-    /// The capability has been used. Cancelling the token closes the connection that used it.
+    /// A subscription token that has been used. Cancelling the `CancellationToken` closes the
+    /// connection that used it.
     Used(CancellationToken),
 }
 
-/// The state that the fan-out's handle, publish loop, PUB reader and subscriber tasks share.
+/// The state shared by all parts of a master's broadcast port: its handle, the tasks that write to
+/// and read from the PUB socket, and each subscriber's task.
 pub(super) struct FanoutHub {
     pub(super) limits: ConnectionLimits,
     pub(super) violation_log: ViolationLog,
@@ -84,26 +90,27 @@ pub(super) struct FanoutHub {
     capabilities: Mutex<HashMap<Capability, CapabilityState>>,
     /// The queues of the admitted subscribers.
     pub(super) subscribers: Subscribers,
-    /// Whether the PUB reader's subscription is in effect, so that it gets every published frame.
+    /// Whether the task that reads the PUB socket is subscribed to it, and so gets every published
+    /// frame.
     pub(super) reader_subscribed: watch::Sender<bool>,
-    /// The number of bytes that were sent to the PUB socket and that the PUB reader has not read
-    /// yet.
+    /// The number of bytes that were sent to the PUB socket and have not been read from it yet.
     in_flight_bytes: AtomicUsize,
     /// Notified when the number of bytes in flight decreases.
     in_flight_decreased: Notify,
-    /// The number of bytes that wait for the publish loop.
+    /// The number of bytes that are queued for publishing and have not been sent to the PUB socket
+    /// yet.
     queued_bytes: AtomicUsize,
-    /// The number of frames dropped since the last one was numbered. Each leaves a gap in the
-    /// sequence numbers.
+    /// The number of broadcast frames dropped because the queue was full, since the last one was
+    /// published. Each leaves a gap in the sequence numbers, which reveals the loss.
     dropped_frames: AtomicU64,
 }
 
 impl FanoutHub {
-    /// Marks a subscriber's capability as used. Returns a token that is cancelled if the capability
-    /// is revoked later.
+    /// Marks a subscriber's capability (its one-time token) as used. Returns a `CancellationToken`
+    /// that is cancelled if the capability is revoked later.
     ///
     /// Fails with `Misrouted` if the capability is well-formed but unknown to this master, and with
-    /// `Capability` if it is malformed or already used.
+    /// `BadCapability` if it is malformed or already used.
     pub(super) fn redeem(
         &self,
         capability: Capability,
@@ -120,27 +127,29 @@ impl FanoutHub {
         }
     }
 
-    /// Records that the PUB reader's subscription has taken effect, so it gets every later frame.
+    /// Records that the task that reads the PUB socket is now subscribed to it, and gets every
+    /// later frame.
     pub(super) fn handle_reader_subscribed(&self) {
         self.reader_subscribed.send_replace(true);
     }
 
-    /// Records that the PUB reader lost its connection to the PUB socket, so no bytes are in
-    /// flight.
+    /// Records that the task that reads the PUB socket lost its connection to it. Resets the count
+    /// of unread bytes, so that publishing does not wait for them.
     pub(super) fn handle_reader_disconnected(&self) {
         self.reader_subscribed.send_replace(false);
         self.in_flight_bytes.store(0, Relaxed);
         self.in_flight_decreased.notify_one();
     }
 
-    /// Records that the PUB reader has read a frame of `bytes` bytes, and wakes the publish loop.
+    /// Records that a frame of `bytes` bytes has been read from the PUB socket, and wakes the
+    /// publishing task, which may be waiting for that.
     pub(super) fn handle_frame_read(&self, bytes: usize) {
         let before = self.in_flight_bytes.load(Relaxed);
         self.in_flight_bytes.store(before.saturating_sub(bytes), Relaxed);
         self.in_flight_decreased.notify_one();
     }
 
-    /// Forgets a capability whose connection has ended.
+    /// Forgets a subscriber's one-time token after its connection has ended.
     pub(super) fn forget(&self, capability: Capability) {
         self.capabilities.lock().remove(&capability);
     }
@@ -214,7 +223,8 @@ impl Drop for ZmqFanout {
     }
 }
 
-/// Binds the fan-out's port and starts its thread.
+/// Starts the fan-out, which sends the master's broadcasts to all subscribed minions. Binds its
+/// port and runs it on a new thread.
 ///
 /// Fails if the port or the private PUB socket cannot be bound, or if the thread cannot start.
 pub(super) async fn fanout(
@@ -267,7 +277,7 @@ pub(super) async fn fanout(
     }
 }
 
-/// The resources that move to the fan-out's thread.
+/// The sockets and queues that are moved to the thread that serves a master's broadcast port.
 struct FanoutWorker {
     hub: Arc<FanoutHub>,
     listener: std::net::TcpListener,
@@ -280,7 +290,7 @@ impl FanoutWorker {
     /// Binds the PUB socket and reports the result on `started`. Then accepts subscribers and
     /// publishes frames until the fan-out is stopped.
     async fn run(self, started: oneshot::Sender<Result<(), String>>) {
-        let Self { hub, listener, private_listener: private_listener, frames, stop } = self;
+        let Self { hub, listener, private_listener, frames, stop } = self;
         let mut socket = PubSocket::new();
         let bound = socket.bind_listener(private_listener).await.map_err(|error| error.to_string());
         let listener =
@@ -304,6 +314,8 @@ impl FanoutWorker {
             tokio::spawn(subscriber_task::serve(accept_hub.clone(), tcp, peer, permit));
         });
 
+        // Broadcasts pass from `publish_loop` through the PUB socket to `run_pub_reader`, which
+        // queues them for the subscribers. Stop as soon as any part ends.
         tokio::select! {
             () = accepting => {}
             () = publish_loop(&hub, socket, frames) => {}
@@ -313,7 +325,8 @@ impl FanoutWorker {
     }
 }
 
-/// Runs the PUB reader, and reconnects it if its connection is lost.
+/// Copies broadcasts from the PUB socket to the subscribers' queues forever, reconnecting to the
+/// socket if the connection is lost.
 async fn run_pub_reader(hub: &FanoutHub) {
     loop {
         let error = pub_reader::run(hub).await;
@@ -326,8 +339,11 @@ async fn run_pub_reader(hub: &FanoutHub) {
     }
 }
 
-/// Numbers the queued frames and sends them to the PUB socket, no faster than the PUB reader reads
-/// them. Also sends probes until the reader's subscription has taken effect.
+/// Numbers the queued broadcast frames and sends them to the PUB socket, no faster than its only
+/// subscriber, the PUB reader task, reads them.
+///
+/// Until that task is subscribed, also sends probe messages, whose arrival confirms the
+/// subscription.
 async fn publish_loop(
     hub: &FanoutHub,
     mut socket: PubSocket,

@@ -53,27 +53,28 @@ const MESSAGES_BEFORE_AUTHENTICATION: u32 = 1;
 /// without reading, the rest get no reply.
 const HEARTBEATS_WAITING_MAX: usize = 4;
 
-/// The control code by which the ZMTP proxy reports a new connection to the zeromq socket.
+/// The code of the internal control message which tells the zeromq socket that a TCP connection has
+/// opened.
 pub(super) const OPENED: u8 = 1;
 
-/// The control code by which the ZMTP proxy reports that a connection will deliver no more
-/// messages.
+/// The code of the internal control message which tells the zeromq socket that a TCP connection
+/// will deliver no more messages.
 pub(super) const CLOSED: u8 = 2;
 
-/// The flow-control windows and the status of one connection, shared by both halves of its link and
-/// by its relay task.
+/// The flow-control windows and the status of one connection. The application's sender and receiver
+/// share it with the task that relays the connection's messages to and from TCP.
 pub(super) struct LinkState {
     /// The peer's address, for logs and error messages.
     pub(super) peer: String,
-    /// The free bytes of the window towards the peer.
+    /// The number of bytes that may still be buffered on the way to the peer.
     outbound: Semaphore,
-    /// The free bytes of the window from the peer.
+    /// The number of bytes that may still be buffered on the way from the peer to the application.
     inbound: Semaphore,
     /// Cancelled once the peer has authenticated, or from the start if this side dialled the peer.
     authenticated: CancellationToken,
-    /// Cancelled when the relay has ended.
+    /// Cancelled when the connection has ended.
     ended: CancellationToken,
-    /// The reason why the relay ended.
+    /// The reason why the connection ended.
     cause: OnceLock<String>,
     /// Cancelled when both halves of the link have been dropped.
     dropped: CancellationToken,
@@ -81,7 +82,8 @@ pub(super) struct LinkState {
     partial_bytes: AtomicUsize,
 }
 
-/// Returns the number of window bytes that a message of `len` bytes occupies.
+/// Returns the number of bytes that a message of `len` bytes is charged against its connection's
+/// flow-control window.
 fn window_cost(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(WINDOW_BYTES).saturating_add(OVERHEAD_BYTES).min(WINDOW_BYTES)
 }
@@ -161,8 +163,8 @@ impl LinkState {
     }
 }
 
-/// A guard that both halves of a link share. When the second half is dropped, the guard signals the
-/// relay to close the connection.
+/// A guard that the sender and the receiver of a link share. When both are dropped, it makes the
+/// connection's task close the TCP connection.
 pub(super) struct LinkGuard(pub(super) Arc<LinkState>);
 
 impl Drop for LinkGuard {
@@ -200,15 +202,15 @@ pub(super) struct RelayStreams {
     pub(super) tcp: TcpStream,
     /// The bytes that were read from the peer beyond the ZMTP handshake.
     pub(super) read_ahead: BytesMut,
-    /// The channel to the zeromq socket behind the ZMTP proxy.
+    /// The channel to the zeromq socket that all sessions share.
     pub(super) mux_channel: MuxChannel,
 }
 
 /// The state and settings of the connection that a relay serves.
 pub(super) struct RelayConnection {
     pub(super) flow: Arc<LinkState>,
-    /// The connection limiter's permit on a master. It is `None` on a minion, which dialled the
-    /// peer.
+    /// The permit that counts this connection against a master's connection limits. It is `None` on
+    /// a minion, which dialled the peer.
     pub(super) permit: Option<Permit>,
     /// The peer's address.
     pub(super) peer: SocketAddr,
@@ -224,19 +226,22 @@ pub(super) async fn relay(
     connection: RelayConnection,
     violation_log: ViolationLog,
 ) {
-    let RelayStreams { tcp: tcp, read_ahead: read_ahead, mux_channel: mut mux_channel } = streams;
+    let RelayStreams { tcp, read_ahead, mut mux_channel } = streams;
     let (to_socket, from_socket) = mux_channel.split();
-    let RelayConnection { flow, permit: permit, peer, port, limits } = connection;
+    let RelayConnection { flow, permit, peer, port, limits } = connection;
     let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
     let eviction = permit.as_ref().map(Permit::eviction_token);
 
-    // A master accepts only small frames until the peer has authenticated. A minion has no permit,
-    // and applies the full limit from the start.
+    // A master, which holds a `permit` from its connection limiter, accepts only small frames until
+    // the peer has authenticated. A minion has no permit, and allows full-size frames from the
+    // start.
     let initial_frame_limit = if permit.is_some() {
         limits.unauthenticated_frame_bytes_max
     } else {
         NOISE_MESSAGE_BYTES_MAX
     };
+
+    // Cancelling the `authenticated` token signals that the peer counts as authenticated.
     if permit.is_none() {
         flow.authenticated.cancel();
     }
@@ -301,6 +306,8 @@ async fn forward_inbound(
         let frame = loop {
             tokio::select! {
                 biased;
+
+                // The `authenticated` token is cancelled to signal success, not failure.
                 () = flow.authenticated.cancelled(), if !is_authenticated => {
                     is_authenticated = true;
                     reader.set_body_bytes_max(NOISE_MESSAGE_BYTES_MAX);
@@ -382,10 +389,12 @@ async fn forward_outbound(
             return reason;
         }
 
+        // The message has left, so return its bytes to the flow-control window.
         writer.flow.outbound.add_permits(window_cost(len) as usize);
 
         // A master sends a second message only after a successful handshake, so that message marks
-        // the peer as authenticated.
+        // the peer as authenticated. Only masters hold a `permit`. Cancelling the token signals the
+        // authentication to the inbound direction.
         if sent < MESSAGES_BEFORE_AUTHENTICATION {
             sent += 1;
         } else if let Some(permit) = &mut writer.permit {
@@ -417,8 +426,8 @@ async fn wait_for_eviction(eviction: Option<CancellationToken>) -> DisconnectRea
     DisconnectReason::TooManyUnauthenticated
 }
 
-/// Waits until the link is dropped, and then until its pending messages are written or `LINGER` has
-/// passed.
+/// Waits until the application drops the link, and then until its pending messages are written or
+/// `LINGER` has passed.
 async fn linger_after_drop(flow: &LinkState) -> DisconnectReason {
     flow.dropped.cancelled().await;
     // The whole window becomes free once no message is pending.

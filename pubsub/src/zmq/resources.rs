@@ -4,7 +4,8 @@
 //! They are checked before any port is opened. A master that cannot serve its fleet thus fails at
 //! startup, and not later when all minions reconnect at once.
 //!
-//! [`RequiredResources`] and [`AvailableResources`] are plain numbers. Only [`AvailableResources::read`] queries the system.
+//! [`RequiredResources`] and [`AvailableResources`] are plain numbers. Only
+//! [`AvailableResources::read`] queries the system.
 
 use super::limits::{ConnectionLimits, DESCRIPTORS_PER_MINION, DESCRIPTORS_RESERVED};
 use super::proxy::BACKLOG;
@@ -197,11 +198,11 @@ impl ConnectionLimits {
     #[must_use]
     pub fn for_minions(minions: u64) -> Self {
         let connections_max = cast::saturating::<usize>(connections_per_port(minions));
-        let unproven_max = Self::unauthenticated_limit(connections_max);
+        let unauthenticated_max = Self::unauthenticated_limit(connections_max);
         Self {
             connections_max,
             connections_per_address_max: connections_max / 4 * 3,
-            unauthenticated_max: unproven_max,
+            unauthenticated_max,
             ..Self::default()
         }
     }
@@ -227,10 +228,15 @@ mod tests {
         );
     }
 
+    /// Checks the message for each kind of shortage. 10,000 minions need 24,048 file descriptors,
+    /// and a limit of 20,000 is enough for exactly 7,976 minions.
     #[test]
     fn a_shortage_reports_both_amounts_and_the_remedy() {
-        let error_text = |room: AvailableResources| {
-            RequiredResources::for_minions(10_000).check(&room).expect_err("too little").to_string()
+        let error_text = |available: AvailableResources| {
+            RequiredResources::for_minions(10_000)
+                .check(&available)
+                .expect_err("the resources are too few")
+                .to_string()
         };
         let text = error_text(AvailableResources { descriptors: 20_000, ..PLENTY });
         for expected in
@@ -258,10 +264,12 @@ mod tests {
 
     #[test]
     fn system_limits_can_be_read() {
-        let room = AvailableResources::read();
+        let available = AvailableResources::read();
         assert!(
-            room.descriptors >= 64 && room.backlog > 0 && room.socket_bytes > 1 << 20,
-            "{room:?}"
+            available.descriptors >= 64
+                && available.backlog > 0
+                && available.socket_bytes > 1 << 20,
+            "{available:?}"
         );
         assert_eq!(ConnectionLimits::for_minions(2_000).connections_max, 2_500);
     }

@@ -131,8 +131,10 @@ impl<'a, S: Stream> FrameReader<'a, S> {
         self.next_with_progress(|_| {}).await
     }
 
-    /// Returns the next frame, like [`Self::next`]. Before each wait, calls `progress` with the
-    /// number of the frame's bytes that have arrived. Cancel safe.
+    /// Returns the next frame. Before each wait, calls `progress` with the number of the frame's
+    /// bytes that have arrived. Cancel safe.
+    ///
+    /// Fails if the stream ends or the frame is invalid or too large.
     pub(super) async fn next_with_progress(
         &mut self,
         progress: impl Fn(usize),

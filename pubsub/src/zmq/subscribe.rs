@@ -23,7 +23,8 @@ use tokio::net::TcpStream;
 /// The first byte of a subscription message in ZMTP 3.0.
 pub(super) const SUBSCRIBE: u8 = 1;
 
-/// Subscribes to the fan-out of the master at `address`, presenting `capability`.
+/// Subscribes to the broadcasts of the master at `address`, presenting `capability`, the one-time
+/// token that the master issued for this.
 ///
 /// Fails if the master cannot be reached, rejects the capability, or does not confirm the
 /// subscription within the handshake timeout.
@@ -46,8 +47,11 @@ pub(super) async fn subscribe(
     .await
 }
 
-/// Connects to a master's fan-out, presents `capability`, waits for the confirmation and starts the
-/// relay task. The caller applies the overall timeout.
+/// Connects to a master's broadcast port, presents the one-time token `capability`, waits for the
+/// confirmation, and starts a task that relays the broadcasts.
+///
+/// The caller applies the overall timeout. `reached_address` receives the master's IP address, so
+/// that the caller can report it after a timeout.
 async fn open(
     address: &Address,
     capability: Capability,
@@ -62,7 +66,8 @@ async fn open(
         cause: cause.to_string(),
     };
 
-    // Connect, and check that the peer is a PUB socket.
+    // Connect, introduce this side as a SUB socket without further properties, and check that the
+    // peer is a PUB socket.
     let tcp = proxy::connect(address, limits).await?;
     let master = reached_address.record(&tcp)?;
     let record_violation = |error: StreamError| {
@@ -96,6 +101,7 @@ async fn open(
         }
     };
 
+    // The confirmation (the welcome) must be a single data frame with an empty body.
     if welcome.is_command || welcome.has_more || !welcome.body().is_empty() {
         let cause = "its first frame is no welcome".into();
         record_violation(FrameError::Command.into());
@@ -107,19 +113,20 @@ async fn open(
     let read_ahead = reader.into_buffer();
     let socket = sockets.subscriber().await.map_err(|error| closed(&error))?;
     let (connection_id, queue) = socket.register_connection();
-    let flow = LinkState::new(peer.clone());
+    let link_state = LinkState::new(peer.clone());
     tokio::spawn(relay(
         tcp,
         read_ahead,
         socket,
         connection_id,
-        flow.clone(),
+        link_state.clone(),
         violation_log.clone(),
         master,
     ));
 
-    let guard = Arc::new(LinkGuard(flow.clone()));
-    Ok(Box::new(ZmqLinkReceiver { flow, queue, _guard: guard }))
+    // Dropping the guard tells the relay task that the subscription has ended.
+    let guard = Arc::new(LinkGuard(link_state.clone()));
+    Ok(Box::new(ZmqLinkReceiver { flow: link_state, queue, _guard: guard }))
 }
 
 /// Forwards broadcast frames from the master's TCP connection to the SUB socket, until the
@@ -132,7 +139,7 @@ async fn relay(
     read_ahead: BytesMut,
     socket: Arc<SharedSocket<()>>,
     connection_id: MuxConnectionId,
-    flow: Arc<LinkState>,
+    link_state: Arc<LinkState>,
     violation_log: ViolationLog,
     master: SocketAddr,
 ) {
@@ -141,37 +148,39 @@ async fn relay(
         reason = forward_frames(
             FrameReader::resume(&tcp, read_ahead, FANOUT_FRAME_BYTES_MAX),
             to_socket,
-            &flow,
+            &link_state,
         ) => reason,
-        () = flow.dropped() => DisconnectReason::Dropped,
+        () = link_state.dropped() => DisconnectReason::Dropped,
     };
 
     drop(tcp);
     violation_log.record_disconnect(master.ip(), master.port(), &reason);
-    flow.end(&reason);
+    link_state.end(&reason);
 
     // This fails only if the SUB socket is gone, and then it needs no notification.
     let _ = to_socket.send(control_message(CLOSED));
 
     // The last frames may still be passing through the socket, so keep it open until the
     // subscription is dropped.
-    flow.dropped().await;
+    link_state.dropped().await;
 }
 
-/// Validates each frame from the master and forwards it to the SUB socket, within the inbound
-/// window. Returns the reason why the connection ended.
+/// Validates each frame from the master and forwards it to the SUB socket, pausing while the
+/// connection's flow-control window is full. Returns the reason why the connection ended.
 async fn forward_frames(
     mut frames: FrameReader<'_, TcpStream>,
     to_socket: MuxSender<'_>,
-    flow: &LinkState,
+    link_state: &LinkState,
 ) -> DisconnectReason {
     loop {
-        let frame = match frames.next_with_progress(|bytes| flow.set_partial_bytes(bytes)).await {
-            Ok(frame) => frame,
-            Err(error) => return error.into(),
-        };
+        let frame =
+            match frames.next_with_progress(|bytes| link_state.set_partial_bytes(bytes)).await {
+                Ok(frame) => frame,
+                Err(error) => return error.into(),
+            };
 
-        // Only the welcome may be empty, so a second empty frame violates the protocol.
+        // Only the master's initial confirmation may be empty, so a second empty frame violates the
+        // protocol.
         let frame = match frame.require_single_frame_message() {
             Ok(frame) if frame.body().is_empty() => {
                 return StreamError::from(FrameError::Command).into();
@@ -180,7 +189,7 @@ async fn forward_frames(
             Err(error) => return StreamError::from(error).into(),
         };
 
-        if let Err(reason) = flow.reserve_inbound(frame.body().len()).await {
+        if let Err(reason) = link_state.reserve_inbound(frame.body().len()).await {
             return reason;
         }
         if let Err(error) = to_socket.send(frame.raw) {

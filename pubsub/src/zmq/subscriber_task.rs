@@ -44,14 +44,14 @@ pub(super) async fn serve(
     tracing::debug!(%peer, %reason, "a subscriber's connection ended");
 }
 
-/// A subscriber that has presented a valid capability.
+/// A subscriber to a master's broadcasts that has presented a valid one-time token.
 struct AdmittedSubscriber {
     _capability_guard: CapabilityGuard,
     revoked: CancellationToken,
     registration: Registration,
 }
 
-/// A guard that removes a used capability from the fan-out when its connection ends.
+/// A guard that makes the master forget a subscriber's one-time token when its connection ends.
 struct CapabilityGuard {
     hub: Arc<FanoutHub>,
     capability: Capability,
@@ -63,8 +63,9 @@ impl Drop for CapabilityGuard {
     }
 }
 
-/// Performs the ZMTP handshake with a subscriber and redeems its capability. Registers a queue for
-/// it once the PUB reader is connected.
+/// Performs the ZMTP handshake with a subscriber, and checks and uses up its capability (a one-time
+/// token). Registers a queue of broadcasts for it, as soon as the task that fills such queues is
+/// connected to the PUB socket.
 async fn admit(
     hub: &Arc<FanoutHub>,
     tcp: &TcpStream,
@@ -77,8 +78,8 @@ async fn admit(
     // The first message must be a subscription with the capability as its topic, and nothing may
     // follow it.
     let first = reader.next().await?.require_single_frame_message().map_err(StreamError::from)?;
-    let key = first.body().strip_prefix(&[SUBSCRIBE]).and_then(|key| key.try_into().ok());
-    let capability = Capability(key.ok_or(StreamError::Frame(FrameError::Subscription))?);
+    let topic = first.body().strip_prefix(&[SUBSCRIBE]).and_then(|topic| topic.try_into().ok());
+    let capability = Capability(topic.ok_or(StreamError::Frame(FrameError::Subscription))?);
     let revoked = hub.redeem(capability)?;
     let capability_guard = CapabilityGuard { hub: hub.clone(), capability };
     if !reader.into_buffer().is_empty() {
@@ -105,7 +106,7 @@ async fn send_frames(
     tcp: &TcpStream,
     admitted: AdmittedSubscriber,
 ) -> DisconnectReason {
-    let AdmittedSubscriber { _capability_guard: _ticket, revoked, registration } = admitted;
+    let AdmittedSubscriber { _capability_guard: _guard, revoked, registration } = admitted;
 
     // A subscriber that accepts no bytes between two ticks is disconnected, however short its queue
     // is. This takes one to two stall timeouts.
@@ -138,6 +139,9 @@ async fn send_frames(
             }
             _ = stall_timer.tick() => {
                 let status = registration.queue().status();
+
+                // Record the progress only while bytes are waiting, because an idle subscriber is
+                // not stalled.
                 let written = status.has_pending.then_some(status.written);
                 if written.is_some() && written == written_at_last_tick {
                     return DisconnectReason::Evicted;

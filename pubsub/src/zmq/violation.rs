@@ -15,11 +15,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The maximum number of rows in the table of offenders. It is more than an operator reads, and
-/// small enough for a linear search on every violation.
+/// The maximum number of rows in the table of misbehaving peers. It is more than an operator reads,
+/// and small enough for a linear search on every violation.
 pub const OFFENDERS_MAX: usize = 64;
 
-/// The maximum number of log lines about violations per second.
+/// The maximum number of log lines per second about refused or disconnected peers.
 const LINES_PER_SECOND: u32 = 3;
 
 /// Defines `ProxyCounters` with the given fields, and a method that lists them by name.
@@ -64,19 +64,20 @@ counters! {
     bad_identity,
     /// Connections closed because of an invalid or unexpected frame or command.
     bad_frame,
-    /// Subscribers disconnected because their capability was missing, malformed or already used.
+    /// Subscribers disconnected because their one-time token was missing, malformed or already
+    /// used.
     bad_capability,
-    /// Subscribers disconnected because their capability was well-formed but unknown to this
+    /// Subscribers disconnected because their one-time token was well-formed but unknown to this
     /// master. Behind a load balancer, it usually belongs to another master.
     misrouted,
     /// Heartbeats that were replied to.
     heartbeats,
-    /// Subscribers disconnected because their capability was revoked.
+    /// Subscribers disconnected because their one-time token was revoked.
     revoked,
     /// Peers disconnected because they did not read their queued data.
     evicted,
-    /// Subscribers disconnected because a frame was lost inside this process. They catch up by
-    /// attaching again.
+    /// Subscribers disconnected because a broadcast was lost inside this process. They catch up by
+    /// reconnecting.
     gapped,
     /// Connections closed because of a failure in this process.
     failed,
@@ -91,7 +92,7 @@ pub(super) fn increment(counter: &AtomicU64) {
     counter.fetch_add(1, Relaxed);
 }
 
-/// The reason why a connection through the ZMTP proxy ended.
+/// The reason why a TCP connection between a minion and a master ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DisconnectReason {
     #[error("{0}")]
@@ -157,7 +158,7 @@ impl DisconnectReason {
     }
 }
 
-/// The counters and the table of offenders of one transport.
+/// One transport's connection counters, and its table of the peers that it refused or disconnected.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ViolationLog {
     pub(super) counters: Arc<ProxyCounters>,
@@ -177,7 +178,8 @@ impl ViolationLog {
         }
     }
 
-    /// Counts a connection that the limiter refused, and records it as a violation by `peer`.
+    /// Increments `counter` for a connection that exceeded a connection limit, and records it as a
+    /// violation by `peer`.
     pub(super) fn record_refusal(
         &self,
         peer: IpAddr,
@@ -204,17 +206,19 @@ pub struct Violation {
     pub count: u64,
 }
 
-/// The violations that occurred since the last call of [`Violations::take_new`].
+/// The connections refused or closed through a peer's fault since the last call of
+/// [`Violations::take_new`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewViolations {
     /// The new violations, grouped by address, port and reason, with the most frequent first. There
     /// are at most [`OFFENDERS_MAX`].
     pub violations: Vec<Violation>,
-    /// The number of new violations by peers that no longer have a row in the table of offenders.
+    /// The number of new violations that cannot be listed, because their peers were displaced from
+    /// the bounded table.
     pub others: u64,
 }
 
-/// One row of the table of offenders.
+/// One row of the table of refused or disconnected peers.
 #[derive(Debug)]
 struct OffenderRow {
     violation: Violation,
@@ -222,7 +226,8 @@ struct OffenderRow {
     reported: u64,
 }
 
-/// The rows of the table of offenders, and the state that limits the rate of log lines.
+/// The table of refused or disconnected peers, and the state that limits the rate of log lines
+/// about them.
 #[derive(Debug, Default)]
 struct OffenderTable {
     rows: Vec<OffenderRow>,
@@ -277,7 +282,8 @@ impl Violations {
         );
     }
 
-    /// Returns the worst offenders since startup, with the most frequent first.
+    /// Returns the peers that were refused or disconnected most often since startup, with the most
+    /// frequent first.
     pub fn top(&self) -> Vec<Violation> {
         let mut violations: Vec<_> =
             self.table.lock().rows.iter().map(|row| row.violation.clone()).collect();
@@ -382,7 +388,7 @@ mod tests {
         let table = violations.table.lock();
         assert!(
             table.suppressed >= 1000 - 2 * u64::from(LINES_PER_SECOND),
-            "{} were not said",
+            "only {} lines were suppressed",
             table.suppressed
         );
     }

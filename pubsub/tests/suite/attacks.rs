@@ -107,7 +107,7 @@ pub fn long_frame_header(len: u64) -> Vec<u8> {
     bytes
 }
 
-/// Connects to `address`, sends `bytes`, and waits until the ZMTP proxy closes the connection.
+/// Connects to `address`, sends `bytes`, and waits until the master closes the connection.
 pub async fn send_and_await_close(address: &Address, bytes: &[u8]) {
     let mut stream = TcpStream::connect((address.host(), address.port())).await.expect("connect");
     // The proxy may close the connection before the last byte is written.
@@ -183,6 +183,8 @@ async fn a_peer_identity_and_a_wrong_socket_type_are_refused() {
     master.assert_still_serves().await;
 }
 
+/// Sends random bytes to both ports of a master, instead of the ZMTP greeting and after it. The
+/// master must close and count each connection, and keep serving.
 #[tokio::test]
 async fn garbage_before_or_after_the_greeting_closes_the_connection() {
     let mut master = TestMaster::start(lenient_limits()).await;
@@ -227,6 +229,8 @@ async fn garbage_before_or_after_the_greeting_closes_the_connection() {
     master.assert_still_serves().await;
 }
 
+/// Checks that a master closes connections that stall in the ZMTP handshake, both on its session
+/// port and on its broadcast port (the fan-out).
 #[tokio::test]
 async fn an_unfinished_handshake_times_out() {
     // This test takes real seconds, because the fan-out has its own runtime, whose clock a test
@@ -238,7 +242,8 @@ async fn an_unfinished_handshake_times_out() {
     .await;
     let [session, fanout] = master.ports();
 
-    // Open six connections that stop at different points of the handshake.
+    // Open six connections that stop at different points of the handshake. A complete greeting has
+    // 64 bytes.
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
     let dealer = greeting();
     let mut held = Vec::new();
@@ -248,6 +253,7 @@ async fn an_unfinished_handshake_times_out() {
         (&session, &dealer[..63]),
         (&session, &dealer),
         (&fanout, &subscriber),
+        // The last one stops in the middle of its subscription frame.
         (&fanout, &[subscriber.as_slice(), b"\x00\x11\x01"].concat()),
     ] {
         let mut stream =
@@ -271,6 +277,9 @@ async fn a_subscriber_without_a_valid_capability_is_disconnected() {
     let mut master = TestMaster::start(lenient_limits()).await;
     let [_, fanout] = master.ports();
     let subscriber = [greeting(), ready(&[("Socket-Type", b"SUB")])].concat();
+
+    // Subscribe with no token, with a malformed one, with "unsubscribe" as the code, and with a
+    // token that is one byte too long.
     for subscription in [
         b"\x00\x01\x01".as_slice(),
         b"\x00\x11\x01abcdefghijklmnop",
@@ -312,10 +321,10 @@ async fn a_subscriber_that_sends_data_after_admission_is_disconnected() {
     hello.extend_from_slice(&capability.0);
     let mut stream = TcpStream::connect((fanout.host(), fanout.port())).await.expect("connect");
     stream.write_all(&hello).await.expect("write");
-    wait_until("it is in", || master.fanout.subscribers() == 2).await;
+    wait_until("the subscriber is admitted", || master.fanout.subscribers() == 2).await;
 
     stream.write_all(b"\x00\x01\x01").await.expect("write");
-    wait_until("it is out", || master.fanout.subscribers() == 1).await;
+    wait_until("the subscriber is disconnected", || master.fanout.subscribers() == 1).await;
     assert_eq!(count(&master.counters.bad_frame), 1);
     master.assert_still_serves().await;
 }

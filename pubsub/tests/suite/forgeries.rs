@@ -30,7 +30,8 @@ fn identity(seed: u8) -> Identity {
     Identity::from_seed([seed; 32])
 }
 
-/// Returns a fan-out key of `master` whose bytes are derived from `epoch`.
+/// Returns a broadcast encryption key of `master`, whose bytes are derived from `epoch`, the key's
+/// version.
 fn fanout_key(master: u64, epoch: u32) -> FanoutKey {
     FanoutKey {
         master: MasterId(master),
@@ -67,8 +68,8 @@ impl Clock for SettableClock {
     }
 }
 
-/// Subscribes a minion to a new fan-out of master 1. Returns the raw fan-out, on which the test can
-/// publish any bytes, and the minion's subscriber.
+/// Subscribes a minion to a new broadcast socket of master 1. Returns that socket, on which the
+/// test can publish any bytes, and the minion's subscriber.
 async fn subscribed_minion(
     transport: &dyn Transport,
     clock: Arc<dyn Clock>,
@@ -88,6 +89,12 @@ async fn next_broadcast(subscriber: &mut Subscriber) -> Broadcast {
     within_timeout("a genuine frame", subscriber.recv()).await.expect("recv")
 }
 
+/// Checks that a minion accepts only fresh broadcasts of its own master, and counts the others by
+/// reason.
+///
+/// To seal a broadcast is to encrypt it with a key that the minions share, and to sign it.
+/// `fanout_key(master, epoch)` is such a key, and `identity(seed)` is a signing key. The genuine
+/// master has the id 1 and the seed 2.
 #[tokio::test]
 async fn replayed_reordered_and_forged_frames_are_counted_and_skipped() {
     for (name, transport) in transports() {
@@ -112,8 +119,9 @@ async fn replayed_reordered_and_forged_frames_are_counted_and_skipped() {
             fanout.publish(impostor.seal(&keepalive(666)).expect("short"));
         }
 
-        // Publish a frame under the key of another boot, which the minion never received, a frame
-        // with one bit flipped, and garbage. Only the genuine fourth frame gets through.
+        // Publish a frame under a key from another start of the master, which the minion never
+        // received, a frame with one bit flipped, and garbage. Only the genuine fourth frame gets
+        // through.
         let mut earlier =
             FrameSealer::new(FanoutKey { stream: 8, ..fanout_key(1, 1) }, identity(2));
         fanout.publish(earlier.seal(&keepalive(667)).expect("short"));
@@ -164,6 +172,9 @@ async fn an_old_epoch_is_good_for_thirty_seconds_and_then_refused() {
     assert_eq!(minion.refused().unknown_epoch, 2);
 }
 
+/// Checks that the signature of a job protects it even inside a validly encrypted and signed
+/// (sealed) broadcast. `identity(2)` is the signing key of the job's master, and `identity(3)` is
+/// another key.
 #[tokio::test]
 async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher() {
     let transport = MemoryNetwork::new().host("127.0.0.1");
@@ -226,8 +237,8 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
     assert_eq!(verified, [false, false, true]);
 }
 
-/// Returns the credentials of master 1. `ca` is the seed of the CA's key, and `cluster` is the byte
-/// of which the cluster id consists.
+/// Returns the credentials of master 1, certified for the cluster's `generation`. `ca` is the seed
+/// of the CA's key, and the cluster id is the byte `cluster` repeated.
 fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials {
     let certificate = Certificate {
         cluster: ClusterId::from_bytes([cluster; 16]),
@@ -241,8 +252,8 @@ fn master_credentials(ca: u8, cluster: u8, generation: u64) -> MasterCredentials
     MasterCredentials { certificate, ca: identity(ca).public_key(), identity: identity(2) }
 }
 
-/// Returns the credentials of a minion that expects the CA with seed 1, cluster 5, and at least
-/// generation 3.
+/// Returns the credentials of the minion `name`, with a key derived from `seed`. It trusts only
+/// masters that have the CA with seed 1, cluster 5, and at least generation 3.
 fn minion_credentials(name: &str, seed: u8) -> MinionCredentials {
     let ca = identity(1).public_key().fingerprint();
     let expectation =
@@ -300,6 +311,8 @@ fn spawn_man_in_the_middle(minion: Link, master: Link, tamper: Tampering) {
     });
 }
 
+/// Checks that a master accepts a session's messages up to the first one that was tampered with,
+/// and then reports a cipher error.
 #[tokio::test]
 async fn replayed_reordered_or_modified_messages_end_a_session_and_are_counted() {
     let refusals = Refusals::default();
@@ -324,12 +337,13 @@ async fn replayed_reordered_or_modified_messages_end_a_session_and_are_counted()
     for (case, tamper, accepted_pings) in cases {
         // Open a session through the man in the middle.
         let transport = MemoryNetwork::new().host("127.0.0.1");
-        let mut near = transport.listen(&any_port()).await.expect("listen");
-        let mut far = transport.listen(&any_port()).await.expect("listen");
-        let (minion, tap_near) = connect_pair(&transport, &mut *near).await;
-        let (tap_far, master) = connect_pair(&transport, &mut *far).await;
-        spawn_man_in_the_middle(tap_near, tap_far, tamper);
+        let mut tap_listener = transport.listen(&any_port()).await.expect("listen");
+        let mut master_listener = transport.listen(&any_port()).await.expect("listen");
+        let (minion, tap_to_minion) = connect_pair(&transport, &mut *tap_listener).await;
+        let (tap_to_master, master) = connect_pair(&transport, &mut *master_listener).await;
+        spawn_man_in_the_middle(tap_to_minion, tap_to_master, tamper);
 
+        // Both sides are in generation 3. The master has CA 1 and cluster 5, as the minion expects.
         let minion_side = minion_credentials("web-1", 3);
         let master_side = master_credentials(1, 5, 3);
         let (session, served) = within_timeout(case, async {
@@ -370,9 +384,15 @@ async fn replayed_reordered_or_modified_messages_end_a_session_and_are_counted()
     assert_eq!(refusals.snapshot(), [("message_tampered", 3)]);
 }
 
+/// Checks that a minion refuses each kind of false master during the handshake. A cluster's
+/// generation is a counter in its certificates, and a minion refuses generations older than the one
+/// that it knows.
 #[tokio::test(start_paused = true)]
 async fn impostor_masters_are_refused_and_counted_by_reason() {
     let refusals = Refusals::default();
+
+    // The minion expects CA 1, cluster 5 and generation 3, which are the arguments of
+    // `master_credentials`.
     let thief = MasterCredentials { identity: identity(66), ..master_credentials(1, 5, 3) };
     let wrongly_signed =
         MasterCredentials { ca: identity(1).public_key(), ..master_credentials(9, 5, 3) };
@@ -382,7 +402,7 @@ async fn impostor_masters_are_refused_and_counted_by_reason() {
         ("another cluster's CA", master_credentials(9, 5, 3)),
         ("a certificate that the CA did not sign", wrongly_signed),
         ("another cluster under the same CA", master_credentials(1, 6, 3)),
-        ("one that was fenced off", master_credentials(1, 5, 2)),
+        ("a certificate of an older generation", master_credentials(1, 5, 2)),
         ("a stolen certificate", thief),
     ] {
         let transport = MemoryNetwork::new().host("127.0.0.1");
@@ -417,8 +437,8 @@ async fn a_session_under_another_minions_name_reports_the_key_that_was_proved() 
         Session::open(ours, &mallory, &SystemEntropy, TIMEOUT),
         ServedSession::accept(theirs, &master, &SystemEntropy, TIMEOUT)
     );
-    let _session = session.expect("a stranger may speak");
-    let served = served.expect("and is heard");
+    let _session = session.expect("an unknown key completes the handshake");
+    let served = served.expect("the master completes the handshake too");
 
     // The peer claims to be web-1, but the session reports mallory's key. The replicated state has
     // a different key for web-1, and no later message repeats the name.

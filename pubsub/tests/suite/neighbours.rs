@@ -38,12 +38,14 @@ async fn assert_gets_replies(link: &mut Link) {
     for _ in 0..REQUESTS {
         within_timeout("send", link.sender.send("are you there".into()))
             .await
-            .expect("the link stands");
-        within_timeout("answer", link.receiver.recv()).await.expect("the link stands");
+            .expect("the link stays open");
+        within_timeout("answer", link.receiver.recv()).await.expect("the link stays open");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
+/// Attacks a master's session port in four ways at once. A well-behaved peer must still get its
+/// replies, and the master must list the offending addresses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_well_behaved_peer_is_served_during_attacks() {
     let limits = ConnectionLimits {
@@ -62,11 +64,13 @@ async fn a_well_behaved_peer_is_served_during_attacks() {
     let mut serving = JoinSet::new();
     serving.spawn(echo(served));
 
-    // Add a peer that never reads what the master sends it.
-    let mut non_reader = connect_from(71, &session).await.expect("a place");
+    // Add a peer at 127.0.0.71 that never reads what the master sends it.
+    let mut non_reader = connect_from(71, &session).await.expect("a connection");
     let hello = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     non_reader.write_all(&hello).await.expect("write");
-    let served = within_timeout("accept", master.listener.accept()).await.expect("the deaf one");
+    let served = within_timeout("accept", master.listener.accept())
+        .await
+        .expect("a link to the peer that never reads");
     let mut to_non_reader = served.sender;
     serving.spawn(async move {
         let _held = served.receiver;
@@ -79,7 +83,7 @@ async fn a_well_behaved_peer_is_served_during_attacks() {
     serving.spawn(echo(served));
     flooding.spawn(async move { while flood.sender.send(vec![7; 1000].into()).await.is_ok() {} });
 
-    // Add a peer that opens a thousand connections.
+    // Add a peer at 127.0.0.72 that opens a thousand connections.
     let to = session.clone();
     flooding.spawn(async move {
         let mut held = Vec::new();
@@ -89,7 +93,7 @@ async fn a_well_behaved_peer_is_served_during_attacks() {
         std::future::pending::<()>().await;
     });
 
-    // Add a peer that keeps sending garbage.
+    // Add a peer at 127.0.0.73 that keeps sending garbage.
     let to = session.clone();
     flooding.spawn(async move {
         loop {
@@ -107,7 +111,7 @@ async fn a_well_behaved_peer_is_served_during_attacks() {
     })
     .await;
     assert_gets_replies(&mut good_peer).await;
-    wait_until("the deaf one is cut", || count(&counters.evicted) > 0).await;
+    wait_until("the peer that never reads is evicted", || count(&counters.evicted) > 0).await;
 
     // The offenders are listed with their addresses and reasons.
     let violations = master.transport.violations().top();
@@ -156,8 +160,8 @@ async fn every_minion_of_a_connection_storm_gets_a_reply() {
         for _ in 0..FLEET {
             let mut link = master.listener.accept().await.expect("a link");
             serving.spawn(async move {
-                link.receiver.recv().await.expect("a first word");
-                link.sender.send("later".into()).await.expect("it listens");
+                link.receiver.recv().await.expect("the minion's hello");
+                link.sender.send("later".into()).await.expect("the reply is sent");
             });
         }
         serving.join_all().await;

@@ -18,6 +18,8 @@ async fn connect_from(last_octet: u8, to: &Address) -> TcpStream {
     within_timeout("connect", socket.connect(to)).await.expect("connect")
 }
 
+/// Checks the table of protocol violations that a master keeps for its session port and its
+/// broadcast port (the fan-out).
 #[tokio::test]
 async fn offenders_are_named_with_address_port_and_reason() {
     let mut master = TestMaster::start(lenient_limits()).await;
@@ -51,11 +53,14 @@ async fn offenders_are_named_with_address_port_and_reason() {
     assert_eq!(top[0], violation(1, session.port(), "oversized", 3));
     assert!(top.contains(&violation(1, fanout.port(), "oversized", 1)), "{top:?}");
     assert!(top.contains(&violation(77, session.port(), "bad_greeting", 1)), "{top:?}");
-    assert_eq!(violations.take_new().violations, top, "all of them are news");
-    assert_eq!(violations.take_new().violations, [], "once");
+    assert_eq!(violations.take_new().violations, top, "all violations are new");
+    assert_eq!(violations.take_new().violations, [], "each is reported only once");
     master.assert_still_serves().await;
 }
 
+/// Floods a master from 127.0.0.66. The limits on one address's open connections
+/// (`refused_address`) and on its rate of new ones (`refused_rate`) must leave room for other
+/// addresses.
 #[tokio::test]
 async fn one_address_does_not_take_what_others_need() {
     let limits = ConnectionLimits {
@@ -77,7 +82,7 @@ async fn one_address_does_not_take_what_others_need() {
 
     // The flood hits both per-address limits, and other addresses are still served.
     let counters = master.counters.clone();
-    wait_until("what is too many is refused", || {
+    wait_until("excess connections are refused", || {
         count(&counters.refused_address) > 0 && count(&counters.refused_rate) > 0
     })
     .await;
@@ -103,7 +108,7 @@ async fn an_unauthenticated_flood_is_evicted_for_real_minions() {
         }
     }
 
-    wait_until("the flood is inside", || count(&master.counters.accepted) >= 60).await;
+    wait_until("the flood is accepted", || count(&master.counters.accepted) >= 60).await;
 
     // Real minions get in long before the flood's handshakes time out.
     master.assert_still_serves().await;
@@ -111,7 +116,7 @@ async fn an_unauthenticated_flood_is_evicted_for_real_minions() {
     master.fanout.admit(capability);
     within_timeout("subscribe", master.transport.subscribe(&fanout, capability))
         .await
-        .expect("a place");
+        .expect("a subscription");
     assert_eq!(count(&master.counters.timed_out), 0);
     drop(flood);
 }
@@ -142,6 +147,8 @@ async fn start_fake_master(script: Vec<Vec<u8>>, pause: Duration) -> Address {
     address
 }
 
+/// Connects a minion's transport to fake masters that violate ZMTP. `dial` opens a session link and
+/// expects a ROUTER socket. `subscribe` opens a broadcast connection and expects a PUB socket.
 #[tokio::test]
 async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
     let router = [greeting(), ready(&[("Socket-Type", b"ROUTER")])].concat();
@@ -150,6 +157,7 @@ async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
         [greeting(), ready(&[("Socket-Type", b"ROUTER"), ("Identity", b"x")])].concat();
     let with_huge_frame = |hello: &[u8]| [hello, &long_frame_header(1 << 40)].concat();
 
+    // The flags 6 mark a command with an 8-byte length.
     let long_ready = [greeting(), vec![6], (1_u64 << 35).to_be_bytes().to_vec()].concat();
     let slow: Vec<_> = greeting().iter().map(|byte| vec![*byte]).collect();
     let endless = vec![vec![0xff; 65_536]; 200];
@@ -163,9 +171,9 @@ async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
         ("half a greeting", vec![greeting()[..40].to_vec()], "timed_out"),
         ("no more than a greeting", vec![greeting()], "timed_out"),
         ("a READY of 32 GiB", vec![long_ready], "oversized"),
-        ("a name for itself", vec![with_identity], "bad_identity"),
+        ("a peer identity", vec![with_identity], "bad_identity"),
         (
-            "another socket",
+            "a wrong socket type",
             vec![[greeting(), ready(&[("Socket-Type", b"REP")])].concat()],
             "bad_frame",
         ),
@@ -218,7 +226,8 @@ async fn a_minion_rejects_and_records_a_peer_that_is_not_a_master() {
         .await;
     }
 
-    // A subscription fails and is recorded if the fake master does not send a valid welcome.
+    // A subscription fails and is recorded if the fake master does not confirm it with an empty
+    // frame (the welcome).
     for (what, bytes_sent) in [
         ("a frame of a terabyte", with_huge_frame(&publisher)),
         ("no welcome", [&publisher[..], b"\x00\x01x"].concat()),

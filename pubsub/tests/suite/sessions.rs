@@ -77,6 +77,8 @@ fn message_of_size(bytes: usize) -> ToMaster {
     ToMaster::Call { sequence: 7, deadline_ms: 1000, call: Call::Facts(facts) }
 }
 
+/// Runs an encrypted session between a minion and a master over each transport. `identity(seed)` is
+/// a signing key: seed 1 is the CA's, 2 the master's and 3 the minion's.
 #[tokio::test]
 async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
     let ca = identity(1);
@@ -157,6 +159,8 @@ async fn a_session_opens_and_carries_messages_of_every_size_both_ways() {
     }
 }
 
+/// Checks that a minion aborts the handshake with a false master before it sends its own id.
+/// `identity(seed)` is a signing key made from that seed.
 #[tokio::test]
 async fn an_unauthenticated_master_gets_no_session_and_never_learns_the_minion_id() {
     let ca = identity(1);
@@ -245,6 +249,11 @@ fn keepalive(sequence: u64) -> Broadcast {
     })
 }
 
+/// Follows one subscription to a master's broadcast port (the fan-out) through forgeries, a key
+/// change and revocation.
+///
+/// A sealed broadcast is encrypted and signed. The grant gives a minion the address, the decryption
+/// key and a one-time token for subscribing (the capability).
 #[tokio::test]
 async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
     for (name, transport) in transports() {
@@ -294,6 +303,8 @@ async fn broadcasts_are_sealed_rekeyed_and_refused_when_forged() {
     }
 }
 
+/// Checks that a master can turn a minion away before the handshake, and sees the ticket that it
+/// issued when the minion returns.
 #[tokio::test]
 async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
     let ca = identity(1);
@@ -303,7 +314,8 @@ async fn a_minion_that_is_sent_away_with_a_slot_comes_back_with_its_ticket() {
         let master = master_credentials(&ca, identity(2));
         let minion = minion_credentials(&ca);
 
-        // On the first attempt, the master turns the minion away with a slot and a ticket.
+        // On the first attempt, the master tells the minion when to come back (a slot), with a
+        // ticket to present then.
         let (link, served) = connect_pair(&*transport, &mut *listener).await;
         let slot = Slot { wait_ms: 120, ticket: Some(ticket) };
         let turning_away = async {

@@ -16,11 +16,13 @@ use tokio::net::{TcpSocket, TcpStream};
 /// quickly when the test does not read from it.
 async fn connect_with_tiny_buffer(to: &Address) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("socket");
-    socket.set_recv_buffer_size(1).expect("the smallest there is");
+    socket.set_recv_buffer_size(1).expect("the smallest receive buffer");
     let to = format!("{}:{}", to.host(), to.port()).parse().expect("an address");
     within_timeout("connect", socket.connect(to)).await.expect("connect")
 }
 
+/// Checks that the stall timeout evicts a subscriber of the broadcast port (the fan-out) that
+/// accepts no bytes. The test master has one subscriber of its own, which keeps reading.
 #[tokio::test]
 async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
     let limits = ConnectionLimits { stall_timeout: Duration::from_millis(300), ..lenient_limits() };
@@ -32,6 +34,8 @@ async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
     master.fanout.admit(capability);
     let mut stream = connect_with_tiny_buffer(&fanout).await;
 
+    // The ZMTP handshake, then a subscription frame: no flags, a length of 17, the code 1 for
+    // "subscribe", and the 16-byte one-time token.
     let hello = [
         greeting(),
         ready(&[("Socket-Type", b"SUB")]),
@@ -40,7 +44,7 @@ async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
     ];
 
     stream.write_all(&hello.concat()).await.expect("write");
-    wait_until("it is in", || master.fanout.subscribers() == 2).await;
+    wait_until("the subscriber is admitted", || master.fanout.subscribers() == 2).await;
 
     // Publish more than the two TCP sockets can buffer, but far less than the queue's limit.
     let mut published = 0;
@@ -51,7 +55,7 @@ async fn a_stalled_subscriber_is_disconnected_even_if_its_queue_is_short() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    wait_until("it is cut", || count(&master.counters.evicted) == 1).await;
+    wait_until("the peer is disconnected", || count(&master.counters.evicted) == 1).await;
     assert_eq!(master.fanout.subscribers(), 1);
     master.assert_still_serves().await;
 }
@@ -69,7 +73,7 @@ async fn a_minion_that_stops_reading_is_disconnected_and_its_backlog_is_bounded(
 
     // Keep sending to the minion, which never reads, until the link fails.
     let mut sent = 0;
-    let ended = within_timeout("it is cut", async {
+    let ended = within_timeout("the peer is disconnected", async {
         loop {
             if let Err(error) = link.sender.send(test_bytes(sent, 60_000)).await {
                 return error;
@@ -79,11 +83,13 @@ async fn a_minion_that_stops_reading_is_disconnected_and_its_backlog_is_bounded(
     })
     .await;
     assert!(matches!(ended, TransportError::Closed { .. }), "{ended}");
-    assert!(sent < 100, "{sent} messages of 60 kB were taken for a peer that reads none");
+    assert!(sent < 100, "{sent} messages of 60 kB were buffered for a peer that never reads");
     assert_eq!(count(&master.counters.evicted), 1);
     master.assert_still_serves().await;
 }
 
+/// Checks that a frame of 5,000 bytes ends the connection of a new peer, whose limit is 4,096
+/// bytes, and that the limit is lifted later.
 #[tokio::test]
 async fn a_large_frame_from_an_unauthenticated_peer_is_refused() {
     let mut master = TestMaster::start(ConnectionLimits {
@@ -99,7 +105,7 @@ async fn a_large_frame_from_an_unauthenticated_peer_is_refused() {
         .await
         .expect("write");
     let _link = within_timeout("accept", master.listener.accept()).await.expect("accept");
-    fast_forward("it is cut", || count(&master.counters.oversized) == 1).await;
+    fast_forward("the peer is disconnected", || count(&master.counters.oversized) == 1).await;
 
     // Once the master has sent a peer two messages, the peer counts as authenticated and may send
     // frames of full size.
@@ -117,8 +123,8 @@ async fn a_large_frame_from_an_unauthenticated_peer_is_refused() {
     master.assert_still_serves().await;
 }
 
-/// A minion with a large return in its outbox sends it as soon as its own part of the handshake is
-/// done. That is before the master's proxy treats it as authenticated.
+/// A minion with a large undelivered job return sends it as soon as its own part of the handshake
+/// is done. That is before the master's transport treats it as authenticated.
 #[tokio::test]
 async fn a_large_frame_sent_before_authentication_is_delivered_after_it() {
     let limits = ConnectionLimits { unauthenticated_frame_bytes_max: 4096, ..lenient_limits() };
@@ -147,12 +153,16 @@ async fn a_large_frame_sent_before_authentication_is_delivered_after_it() {
     master.assert_still_serves().await;
 }
 
+/// Checks that a master answers a ZMTP `PING` with a `PONG`, and keeps serving during a flood of
+/// them.
 #[tokio::test]
 async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     let mut master = TestMaster::start(lenient_limits()).await;
     let [session, _] = master.ports();
 
-    // Send one heartbeat after the handshake, and expect its context back.
+    // Send one heartbeat after the handshake, and expect its context `abcd` back. The bytes are the
+    // command flag, the frame's length, the name's length, `PING`, a two-byte time to live and the
+    // context.
     let mut stream = TcpStream::connect((session.host(), session.port())).await.expect("connect");
     let dealer = [greeting(), ready(&[("Socket-Type", b"DEALER")])].concat();
     stream
@@ -164,7 +174,11 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     let pong = b"\x04\x09\x04PONGabcd";
     within_timeout("pong", async {
         while !received.windows(pong.len()).any(|window| window == pong) {
-            assert_ne!(stream.read_buf(&mut received).await.expect("read"), 0, "it was cut");
+            assert_ne!(
+                stream.read_buf(&mut received).await.expect("read"),
+                0,
+                "the connection was closed"
+            );
         }
     })
     .await;
@@ -184,6 +198,7 @@ async fn heartbeats_are_answered_and_a_flood_of_them_hurts_no_other_peer() {
     drop(stream);
 }
 
+/// Checks that a TCP reset ends only the link of that connection.
 #[tokio::test]
 async fn resetting_an_old_connection_does_not_affect_a_newer_one() {
     let mut master = TestMaster::start(lenient_limits()).await;
@@ -196,7 +211,8 @@ async fn resetting_an_old_connection_does_not_affect_a_newer_one() {
         let mut stale = within_timeout("accept", master.listener.accept()).await.expect("accept");
         assert_eq!(within_timeout("old", stale.receiver.recv()).await.expect("recv"), "old");
 
-        // Open a second link, then reset the first connection.
+        // Open a second link, then reset the first connection. Closing with a linger time of zero
+        // sends a TCP reset.
         let (mut minion, mut served) = connect_pair(&master.transport, &mut *master.listener).await;
         old.set_zero_linger().expect("linger");
         drop(old);

@@ -83,7 +83,7 @@ async fn messages_sent_before_closing_arrive_before_the_error() {
 
         let end = drain_until_error(&mut *minion.receiver).await;
         assert!(matches!(end, TransportError::Closed { .. }), "{name}: {end}");
-        assert!(minion.receiver.recv().await.is_err(), "{name}: the end is final");
+        assert!(minion.receiver.recv().await.is_err(), "{name}: a closed link stays closed");
 
         // Sending on the closed link eventually fails too.
         let refused = within_timeout(name, async {
@@ -214,11 +214,15 @@ async fn a_missing_listener_is_noticed_at_once_and_a_used_port_is_named() {
         let again = transport.listen(&address).await;
         assert!(again.is_ok(), "{name}: the port is free again: {:?}", again.err());
 
+        // An address that belongs to another machine cannot be bound.
         let foreign = transport.listen(&Address::new("192.0.2.1", 0)).await.err().expect(name);
         assert!(matches!(foreign, TransportError::Address { .. }), "{name}: {foreign}");
     }
 }
 
+/// Checks each transport's fan-out, the port on which a master broadcasts. Each subscriber joins
+/// with a capability, which is a one-time token. `test_bytes(seed, len)` makes a recognizable
+/// frame.
 #[tokio::test]
 async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
     for (name, transport) in transports() {
@@ -291,6 +295,7 @@ async fn a_fan_out_reaches_every_subscriber_with_every_frame() {
     }
 }
 
+/// Checks who may subscribe to a fan-out, the port on which a master broadcasts.
 #[tokio::test]
 async fn a_capability_is_valid_once_and_until_it_is_revoked() {
     for (name, transport) in transports() {
@@ -299,7 +304,8 @@ async fn a_capability_is_valid_once_and_until_it_is_revoked() {
         let invited = Capability([1; 16]);
         let other = Capability([2; 16]);
 
-        // A capability that was never admitted is rejected.
+        // A capability is a one-time token for subscribing. One that was never admitted is
+        // rejected.
         let not_admitted =
             within_timeout(name, transport.subscribe(&address, invited)).await.err().expect(name);
         assert!(matches!(not_admitted, TransportError::Closed { .. }), "{name}: {not_admitted}");
@@ -337,6 +343,8 @@ async fn a_capability_is_valid_once_and_until_it_is_revoked() {
     }
 }
 
+/// Checks that a fan-out (a master's broadcast port) evicts a subscriber whose queue overflows.
+/// Each subscriber joins with a capability, which is a one-time token.
 #[tokio::test]
 async fn a_subscriber_that_does_not_read_is_disconnected_and_others_continue() {
     for (name, transport) in transports() {
@@ -356,7 +364,7 @@ async fn a_subscriber_that_does_not_read_is_disconnected_and_others_continue() {
         let len = FANOUT_FRAME_BYTES_MAX / 2;
         let mut published = 0;
         while fanout.subscribers() == 2 {
-            assert!(published < 400, "{name}: 100 MB wait for a subscriber that takes nothing");
+            assert!(published < 400, "{name}: 100 MB are queued for a subscriber that never reads");
             fanout.publish(test_bytes(published, len));
             assert!(
                 within_timeout(name, quick.recv()).await.expect(name) == test_bytes(published, len),
@@ -372,6 +380,8 @@ async fn a_subscriber_that_does_not_read_is_disconnected_and_others_continue() {
     }
 }
 
+/// Publishes 2,000 frames in a burst on a fan-out (a master's broadcast port). Each subscriber
+/// joins with a capability, which is a one-time token.
 #[tokio::test]
 async fn a_burst_reaches_many_subscribers_without_a_gap() {
     for (name, transport) in transports() {
@@ -408,6 +418,8 @@ async fn a_burst_reaches_many_subscribers_without_a_gap() {
     }
 }
 
+/// Checks the faults that the simulated network can inject: partitions, frozen hosts and dropped
+/// links. The clock is paused, so the timeouts take no real time.
 #[tokio::test(start_paused = true)]
 async fn a_partition_stalls_and_heals_and_a_dial_into_it_times_out() {
     let network = MemoryNetwork::new();

@@ -14,15 +14,16 @@ use crate::JobId;
 use crate::value::is_hidden;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of other agents that an agent remembers. The newest are retained.
+/// The maximum number of other agents (minion processes with the same minion key) that an agent
+/// remembers for clone detection. The newest are retained.
 const OTHERS_MAX: usize = 8;
 
 /// The maximum length of each text in an [`AgentReport`], in characters. It is small because every
 /// master holds the report of every minion.
 const REPORT_TEXT_CHARS_MAX: usize = 400;
 
-/// The status that an agent (a running minion process) sends to a master when it attaches, and
-/// again after every change.
+/// The status that an agent (a running minion process) sends to a master when it opens a session,
+/// and again after every change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentReport {
     /// The random number that the agent drew at start-up. It is the same in all sessions of that
@@ -65,8 +66,8 @@ impl AgentReport {
         }
     }
 
-    /// Returns whether `other` is the report of a different agent whose number this agent has not
-    /// recorded yet.
+    /// Returns whether `other` is the report of a different agent (minion process) whose random
+    /// start-up number this agent has not recorded yet.
     pub fn is_unaware_of(&self, other: &Self) -> bool {
         self.number != other.number && !self.others.contains(&other.number)
     }
@@ -109,13 +110,13 @@ mod tests {
             [1, 2].map(|number| AgentReport { number, ..AgentReport::default() });
         assert!(
             !first.is_unaware_of(&first) && !first.ran_concurrently_with(&first),
-            "its own standby session"
+            "an agent's second session is not a clone"
         );
 
         second.record_other_agent(1);
         assert!(
             !first.ran_concurrently_with(&second) && !second.ran_concurrently_with(&first),
-            "a restart: the first one never hears of it"
+            "after a restart, the old agent never learns the new agent's number"
         );
 
         first.record_other_agent(2);

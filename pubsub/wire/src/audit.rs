@@ -253,11 +253,14 @@ mod tests {
         chain.finish(head)
     }
 
+    /// Checks the hash chain of the audit log. Entries are numbered from 1, and each holds the hash
+    /// of its predecessor, so a change shows at the following entry. The head holds the number and
+    /// hash of the newest entry.
     #[test]
     fn modified_removed_and_truncated_entries_are_detected() {
         let (entries, head) = valid_chain(5);
         assert_eq!(verify(&entries, &head), Ok(()));
-        assert_eq!(verify(&entries[2..], &head), Ok(()), "the oldest have ended");
+        assert_eq!(verify(&entries[2..], &head), Ok(()), "the oldest entries may expire");
 
         // The chain is still valid after a round trip through JSON.
         let json = serde_json::to_string(&entries).expect("JSON");
@@ -274,7 +277,7 @@ mod tests {
         assert_eq!(
             verify(&moved, &head),
             Err(ChainError::Broken { number: 3 }),
-            "where a field ends counts"
+            "the hash covers the boundaries between fields"
         );
 
         // Remove an entry from the middle, then from the end.

@@ -32,11 +32,12 @@ pub const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 /// that have not been offered it by then.
 pub const BATCH_DURATION_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 
-/// The margin at the end of a batch slot's timeout during which the job is no longer offered to the
-/// minion, in milliseconds.
+/// The final part of a batch slot's timeout, in milliseconds, during which the job is no longer
+/// offered to the minion that the slot is reserved for.
 ///
-/// It gives a minion that got its offer in time the chance to claim its slot, even across an
-/// election. A later claim is denied, so the batch's size does not depend on this margin.
+/// The margin gives a minion that got its offer in time the chance to claim its slot, even across a
+/// Raft election. A claim after the timeout is denied, so the batch size is never exceeded,
+/// whatever this margin is.
 pub const OFFER_CUTOFF_MS: u64 = 10_000;
 
 /// 100 %, in hundredths of a percent.
@@ -201,8 +202,9 @@ pub struct JobStatus {
 /// The cluster's answer to a minion that claims its slot in a batch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum SlotVerdict {
-    /// The minion holds the slot until its return is committed, and may start this job. The answer
-    /// carries the job so that an agent that restarted after the offer can still run it.
+    /// The minion holds the batch slot until its return is committed, and may start this job. The
+    /// answer carries the job so that a minion that restarted after being offered the job can still
+    /// run it.
     Confirmed(Signed<Job>),
     /// The minion holds the slot, but the job was killed since. It must not start the job, and
     /// still owes a return.
@@ -238,7 +240,8 @@ mod tests {
 
     #[test]
     fn batch_sizes_use_salts_syntax() {
-        // Valid sizes survive a round trip through text and through JSON.
+        // Valid sizes survive a round trip through text and through JSON. `Percentage` counts
+        // hundredths of a percent.
         for (text, size) in [
             ("1", BatchSize::Minions(1)),
             ("250", BatchSize::Minions(250)),
@@ -276,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_percentage_is_rounded_down_but_never_to_zero() {
-        for (text, all, expected) in [
+        for (text, minion_count, expected) in [
             ("10%", 300, 30),
             ("10%", 309, 30),
             ("10%", 9, 1),
@@ -285,9 +288,9 @@ mod tests {
             ("25", 3, 25),
         ] {
             assert_eq!(
-                text.parse::<BatchSize>().expect("a size").slot_count(all),
+                text.parse::<BatchSize>().expect("a size").slot_count(minion_count),
                 expected,
-                "{text} of {all}"
+                "{text} of {minion_count}"
             );
         }
     }

@@ -14,8 +14,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The maximum number of enrolment proofs that a minion may present in one session. It allows for a
-/// token and a few grains, and is small because each proof is a guess at a secret.
+/// The maximum number of enrolment proofs (signatures that show knowledge of a secret that gets a
+/// new minion accepted) that a minion may present in one session. It allows for a token and a few
+/// grains, and is small because each proof is a guess at a secret.
 pub const PROOFS_MAX: usize = 8;
 
 /// The maximum number of secrets in one [`EnrolmentRequest`]. This many fit into a Raft log entry

@@ -164,6 +164,9 @@ mod tests {
     use super::*;
     use crate::crypto::Identity;
 
+    /// Checks that the CA can answer many nonces with one signature, by signing the root of their
+    /// Merkle tree. The signed statement names the newest master list. Each proof adds the sibling
+    /// hashes that lead from one nonce to the root.
     #[test]
     fn one_signature_covers_every_nonce_in_the_tree_and_no_other() {
         let ca = Identity::from_seed([1; 32]);
@@ -179,7 +182,7 @@ mod tests {
 
             let signed = Signed::new(&newest, &ca);
             for (index, nonce) in nonces.iter().enumerate() {
-                let leaf = u32::try_from(index).expect("few");
+                let leaf = u32::try_from(index).expect("the index fits in a u32");
                 let proof = FreshnessProof {
                     newest: signed.clone(),
                     leaf,

@@ -83,8 +83,8 @@ impl Invocation {
         };
 
         let mut call = Self { function: function.into(), ..Self::default() };
-        for (word, named) in words.iter().zip(classify_words(words, parameters)) {
-            match named {
+        for (word, keyword) in words.iter().zip(classify_words(words, parameters)) {
+            match keyword {
                 Some((name, word)) => {
                     let value = parse_value(catalog::by_name(parameters, name), word)?;
                     call.put_keyword(name, value)?;
@@ -105,8 +105,8 @@ impl Invocation {
     /// These are the function that `mine.send` runs, and a placeholder `cmd.run` if the arguments
     /// could make the minion run an arbitrary command.
     pub fn nested(&self) -> Vec<Self> {
-        // No argument pattern in a grant allows this keyword, so only a grant for all of `cmd.run`
-        // covers the placeholder call.
+        // Build the placeholder's keyword. No argument pattern in a permission grant allows it, so
+        // only a user who may run `cmd.run` with any arguments is authorized for the placeholder.
         let keywords = Map::from_iter([("any command".into(), true.into())]);
         let runs_any_command = self.can_run_any_command()
             || self.mine_send_inner_call().is_some_and(|call| call.can_run_any_command());
@@ -140,8 +140,8 @@ impl Invocation {
 
     /// Returns whether this call sets a grain to a value that could inject syntax.
     ///
-    /// States render grains into YAML, slots, templates and command lines. Only plain words,
-    /// numbers, booleans, null and lists of these are harmless in all of them.
+    /// Salt states render grains into YAML, `__slot__` expressions, templates and command lines.
+    /// Only plain words, numbers, booleans, null and lists of these are harmless in all of them.
     fn sets_grain_with_syntax(&self) -> bool {
         fn is_plain(value: &Value) -> bool {
             match value {
@@ -232,27 +232,27 @@ fn classify_words<'a>(
     words: &'a [String],
     parameters: &[Parameter],
 ) -> Vec<Option<(&'a str, &'a str)>> {
-    let form = |name: &str| catalog::by_name(parameters, name).map(|parameter| parameter.form);
+    let kind_of = |name: &str| catalog::by_name(parameters, name).map(|parameter| parameter.form);
 
     // Start by treating every `name=value` as a keyword. If the function takes any number of
     // positional arguments, only the names of its declared parameters count.
     let takes_rest = parameters.iter().any(|parameter| parameter.form == ParameterKind::Rest);
     let as_keyword = |word: &'a String| {
-        split_keyword(word).filter(|(name, _)| !takes_rest || form(name).is_some())
+        split_keyword(word).filter(|(name, _)| !takes_rest || kind_of(name).is_some())
     };
-    let mut named: Vec<_> = words.iter().map(as_keyword).collect();
+    let mut keywords: Vec<_> = words.iter().map(as_keyword).collect();
 
     // Keywords that do not set a required parameter are candidates for becoming positional.
     // Unknown names come first, because such words are more likely to be plain text.
     let mut candidates = Vec::new();
-    for (index, word) in named.iter().enumerate() {
+    for (index, word) in keywords.iter().enumerate() {
         let Some((name, _)) = word else { continue };
-        let parameter_form = form(name);
-        if parameter_form != Some(ParameterKind::Required) {
-            candidates.push((parameter_form, index));
+        let parameter_kind = kind_of(name);
+        if parameter_kind != Some(ParameterKind::Required) {
+            candidates.push((parameter_kind, index));
         }
     }
-    candidates.sort_by_key(|(parameter_form, _)| parameter_form.is_some());
+    candidates.sort_by_key(|(parameter_kind, _)| parameter_kind.is_some());
 
     // Count the required parameters that the other words leave without a value.
     let required =
@@ -262,13 +262,15 @@ fn classify_words<'a>(
     // Never use a mistaken keyword as a shell command. It could do harm (`name='echo reboot'`
     // reboots) or silently do nothing (`runas=www` succeeds).
     let is_command = parameters.first().is_some_and(|first| first.name == "cmd");
-    candidates.retain(|(_, index)| !is_command || !named[*index].is_some_and(is_meant_as_keyword));
+    candidates
+        .retain(|(_, index)| !is_command || !keywords[*index].is_some_and(is_meant_as_keyword));
 
+    // Turn just enough candidates into positional arguments to fill the required parameters.
     for (_, index) in candidates.iter().take(missing) {
-        named[*index] = None;
+        keywords[*index] = None;
     }
 
-    named
+    keywords
 }
 
 /// Returns whether the word `name=text` looks like a keyword argument rather than a shell command.

@@ -371,8 +371,8 @@ number_id! {
 }
 
 number_id! {
-    /// An index in the Raft log. A response includes the index of the state that it reflects. A
-    /// client can send that index with a later request to read its own writes.
+    /// An index in the Raft log. A response includes the index of the replicated state that it
+    /// reflects. A client can send that index with a later request to read its own writes.
     LogIndex, u64
 }
 

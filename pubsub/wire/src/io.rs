@@ -150,6 +150,7 @@ impl Address {
             }
         };
 
+        // A DNS name has at most 253 bytes. Colons are allowed for IPv6 addresses.
         let is_host_byte =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
         if host.is_empty() || host.len() > 253 || !host.bytes().all(is_host_byte) {
@@ -276,11 +277,11 @@ pub trait LinkReceiver: Send + 'static {
     ///
     /// Fails if the link is broken. The link cannot be used after an error.
     async fn recv(&mut self) -> Result<Bytes, TransportError>;
-    /// Returns how many bytes of a subscription's next frame have arrived. They are not
-    /// authenticated yet.
+    /// Returns how many bytes have arrived of a broadcast frame that is still incomplete. These
+    /// bytes are not authenticated yet.
     ///
-    /// Sessions need no such count, because they are sent in small chunks. A transport that
-    /// delivers frames at once returns 0.
+    /// Only subscriptions to a master's broadcasts need this count, because session messages are
+    /// sent in small chunks. A transport that delivers each frame at once returns 0.
     fn partial_bytes(&self) -> usize {
         0
     }
@@ -308,14 +309,14 @@ impl Capability {
     /// other 112 bits are secret.
     const PREFIX: [u8; 2] = [0xfa, 0x45];
 
-    /// Generates a new random capability.
+    /// Generates a new random token with which a minion can subscribe to a master's broadcasts.
     pub fn issue(entropy: &dyn Entropy) -> Self {
         let mut bytes: [u8; 16] = draw(entropy);
         bytes[..Self::PREFIX.len()].copy_from_slice(&Self::PREFIX);
         Self(bytes)
     }
 
-    /// Returns whether the capability has the prefix that [`Capability::issue`] sets.
+    /// Returns whether this subscription token has the prefix that [`Capability::issue`] sets.
     ///
     /// This does not grant access. It only lets the ZMTP proxy distinguish a minion that a load
     /// balancer sent to the wrong master from a peer that sends garbage.
@@ -336,13 +337,15 @@ pub trait Fanout: Send + Sync + 'static {
     /// Queues `frame` for every subscriber without blocking. A subscriber that does not keep up is
     /// disconnected.
     fn publish(&self, frame: Bytes);
-    /// Lets one connection subscribe with `capability`.
+    /// Lets one connection subscribe to the broadcasts by presenting the single-use token
+    /// `capability`.
     fn admit(&self, capability: Capability);
-    /// Revokes `capability` and closes the connection that subscribed with it.
+    /// Revokes the subscription token `capability` and closes the connection that subscribed with
+    /// it.
     fn revoke(&self, capability: Capability);
     /// Returns the number of connections that are currently subscribed.
     fn subscribers(&self) -> usize;
-    /// Returns the address that the fan-out publishes on.
+    /// Returns the address on which minions subscribe to the master's broadcasts.
     fn address(&self) -> Address;
 }
 

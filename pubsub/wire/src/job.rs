@@ -45,7 +45,8 @@ pub struct Job {
     pub revisions: Option<Revisions>,
     /// The target expression as the operator wrote it.
     pub target: Target,
-    /// The ordinals of the minions that `target` matched. The target is resolved only once.
+    /// The ordinals (sequential numbers) of the minions that `target` matched. The target is
+    /// resolved only once.
     #[serde(with = "bitmap")]
     pub targets: RoaringBitmap,
     /// The ids in a list target that did not belong to an accepted minion when the target was
@@ -89,7 +90,8 @@ impl Job {
         }
     }
 
-    /// Returns whether the job targets the minion with this `ordinal`.
+    /// Returns whether the job targets the minion with this `ordinal` (its sequential number in the
+    /// cluster).
     pub fn is_for(&self, ordinal: Ordinal) -> bool {
         self.targets.contains(ordinal.0)
     }

@@ -28,8 +28,8 @@
 //!   handshake           authentication at the start of a session
 //!   archive             the backup format: all replicated state in one file
 //!   io                  traits for the clock, randomness, network and disk
-//!   level               the features that every master of a cluster supports
-//!   testing             fault points, planted bugs, fuzzing and simulated fleets
+//!   feature_level       the features that every master of a cluster supports
+//!   testing             fault injection, deliberate bugs, fuzzing and simulated fleets
 //! ```
 //!
 //! Nothing in this crate performs I/O, starts a task, reads a clock or draws a random number

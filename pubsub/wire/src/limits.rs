@@ -36,7 +36,7 @@ pub const RETURNS_PER_ENTRY_MAX: usize = 512;
 pub const RETURN_BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// The flow-control window for job returns, in bytes: the amount of unacknowledged returns that a
-/// minion may send to its master without asking for credit.
+/// minion may send without first asking its master for permission to send more (credit).
 ///
 /// It fits dozens of ordinary returns. The windows of all minions of a master add up to less than
 /// half the capacity of the master's queue of returns.
@@ -51,7 +51,7 @@ pub const RETURN_PART_OVERHEAD_BYTES: usize = 128;
 pub const FANOUT_FRAME_BYTES_MAX: usize = 512 * 1024;
 
 /// The maximum size of an encoded job (function, arguments and target expression), in bytes. The
-/// job and its set of targeted minions must fit into one fan-out frame.
+/// job and its set of targeted minions must fit into one frame of the master's broadcast channel.
 pub const JOB_BYTES_MAX: usize = 256 * 1024;
 
 /// The maximum encoded size of the grains that one minion may report, in bytes.
@@ -61,8 +61,8 @@ pub const FACTS_BYTES_MAX: usize = 256 * 1024;
 pub const MINE_VALUE_BYTES_MAX: usize = 256 * 1024;
 
 /// The maximum nesting depth of arguments, grains and mine values, and the basis of
-/// [`RETURN_DEPTH_MAX`]. It is half the depth that JSON parsers accept (128), because responses,
-/// events and pages wrap these values in further levels.
+/// [`RETURN_DEPTH_MAX`]. It is half the depth that JSON parsers accept (128), because API responses
+/// and events wrap these values in further levels.
 pub const VALUE_DEPTH_MAX: usize = 64;
 
 /// The maximum nesting depth of a job return. It exceeds [`VALUE_DEPTH_MAX`] because a function may

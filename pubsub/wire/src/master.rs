@@ -245,8 +245,9 @@ mod tests {
 
     #[test]
     fn only_a_newer_or_successor_list_replaces_a_master_list() {
+        // The arguments are the cluster, generation, version and the clusters it was restored from.
         let old = master_list(1, 3, 9, &[]);
-        for (new, follows) in [
+        for (new, should_replace) in [
             (master_list(1, 3, 10, &[]), true),
             (master_list(1, 4, 1, &[]), true),
             (master_list(1, 3, 9, &[]), false),
@@ -257,8 +258,8 @@ mod tests {
             (master_list(2, 4, 1, &[]), false),
             (master_list(2, 4, 1, &[3]), false),
         ] {
-            assert_eq!(new.replaces(&old), follows, "{new:?}");
-            assert!(!follows || !old.replaces(&new), "led back from {new:?}");
+            assert_eq!(new.replaces(&old), should_replace, "{new:?}");
+            assert!(!should_replace || !old.replaces(&new), "the old list replaces {new:?}");
         }
     }
 
@@ -331,7 +332,7 @@ mod tests {
         assert_eq!(
             (master_list.retired.len(), master_list.signer(MasterId(2))),
             (RETIRED_MAX, None),
-            "bounded, the oldest goes"
+            "the oldest key is evicted at the limit"
         );
     }
 }

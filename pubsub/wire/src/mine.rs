@@ -88,8 +88,8 @@ fn parse_readers(map: &Map) -> Option<Target> {
     JsonSchema,
 )]
 pub struct MineStamp {
-    /// The minion's incarnation, read from its disk. It increases whenever the minion starts after
-    /// losing its counter.
+    /// The minion's incarnation: a number on its disk that increases whenever the minion starts
+    /// after losing `counter`, so that its new reports still sort after its old ones.
     pub incarnation: u64,
     /// A counter that increases with every report within an incarnation.
     pub counter: u64,

@@ -11,6 +11,7 @@ pub use crate::word::{WordError, check_word};
 
 use crate::limits::{LABELS_MAX, SECRET_BYTES_MAX, SECRET_CHARS_MIN};
 use crate::target::Glob;
+pub use crate::value::MASK;
 use crate::{JobId, LogicalTime, Map, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,9 +21,6 @@ use std::fmt;
 /// The name of the grain that holds a minion's labels. A value that the minion itself reports for
 /// this grain is discarded.
 pub const LABELS_GRAIN: &str = "labels";
-
-/// The text that replaces a secret in output.
-pub const MASK: &str = "(secret)";
 
 /// Name-value pairs that operators attach to a minion. Unlike grains, they cannot be set by the
 /// minion.
@@ -36,7 +34,8 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
     }
 }
 
-/// The error for labels, or for readers of a secret, that no minion can have or match.
+/// The error for invalid minion labels, or for invalid conditions on which minions may read a
+/// secret.
 #[derive(Debug, thiserror::Error)]
 pub enum LabelsError {
     /// There are more labels than a minion may have.
@@ -146,10 +145,10 @@ impl SecretReaders {
         *self != Self::default() && by_id && by_label
     }
 
-    /// Validates the conditions for reading a secret.
+    /// Validates the conditions that a minion must meet to read a secret.
     ///
-    /// Fails if a glob is invalid as a target pattern of a grant, or if the labels do not pass
-    /// [`check_labels`].
+    /// Fails if a minion id glob breaks the rules for target patterns in permission grants, or if
+    /// the labels are too many or are not plain words.
     pub fn check(&self) -> Result<(), LabelsError> {
         let as_targets = crate::access::Grant {
             targets: self.minions.clone(),

@@ -26,17 +26,19 @@ pub const APPLY_PLAN: &str = "state.apply_plan";
 /// when they reconnect.
 pub const DEPLOY: &str = "state.deploy";
 
-/// The key that holds a state's hash in the return of `state.plan`.
+/// The JSON key that holds a Salt state's hash in the return of `state.plan` (a dry run that can be
+/// applied later).
 pub const HASH_KEY: &str = "__hash__";
 
 /// The key that holds a state's [`ChangeCause`] in the return of `state.plan`.
 pub const CAUSE_KEY: &str = "__cause__";
 
-/// The prefix of the comment of a state that was not applied because the plan does not cover it.
-pub const REFUSED: &str = "Refused: ";
+/// The key that marks a state in the return of `state.apply_plan` that was not applied because the
+/// plan does not allow its change. Its value is `true`. Other states do not have the key.
+pub const REFUSED_KEY: &str = "__refused__";
 
-/// The time that a deployment waits for an offline minion, in milliseconds (90 days). A minion's
-/// job journal retains each deployment for the same time.
+/// The time that a deployment (a `state.deploy` job) waits for an offline minion, in milliseconds
+/// (90 days). A minion's on-disk record of accepted jobs retains each deployment for the same time.
 pub const DEPLOY_TTL_MS: u64 = 90 * 24 * 3600 * 1000;
 
 /// The id of a plan, written as `JID` or `JID-MICROSECONDS`. The second form includes only the

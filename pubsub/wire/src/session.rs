@@ -53,8 +53,9 @@ pub enum ToMaster {
         /// The request itself.
         call: Call,
     },
-    /// A request for credit to send job returns that exceed the flow-control window. The minion
-    /// sends it only after receiving a [`ToMinion::Credit`], and at most once per credit.
+    /// A request for credit, which is permission to send job returns that exceed the flow-control
+    /// window. The minion sends it only after receiving a [`ToMinion::Credit`], and at most once
+    /// per credit.
     Want {
         /// The approximate size of the waiting returns, in bytes.
         bytes: u64,
@@ -140,8 +141,8 @@ impl Default for SessionRole {
 }
 
 impl SessionRole {
-    /// Returns whether this is the default role: a primary session that did not result from a move.
-    /// That role is omitted when serializing.
+    /// Returns whether this is the default role: a primary session that the minion did not switch
+    /// to from another master. That role is omitted when serializing.
     pub fn is_ordinary(&self) -> bool {
         *self == Self::default()
     }

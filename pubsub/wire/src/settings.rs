@@ -216,6 +216,7 @@ impl Settings {
         // Go through JSON, so that the field can be looked up by name and serde validates the
         // value.
         let mut json = serde_json::to_value(self).map_err(|error| invalid_value(&error))?;
+        // List the names of all settings, for the error message.
         let known = json
             .as_object()
             .map(|map| map.keys().cloned().collect::<Vec<_>>().join(", "))
@@ -228,8 +229,9 @@ impl Settings {
         let mut changed: Self =
             serde_json::from_value(json).map_err(|error| invalid_value(&error))?;
 
-        // A fixed profile takes effect immediately. With `auto`, the current timing stays in
-        // effect.
+        // The setting `profile` chooses the timing profile, the set of timeouts that suits the
+        // network's latency, and `timing` is the one in effect. A fixed choice takes effect
+        // immediately. With `auto`, the current one stays in effect.
         if name == "profile" {
             changed.timing = changed.profile.fixed().unwrap_or(changed.timing);
         }
@@ -255,14 +257,14 @@ mod tests {
         assert_eq!(
             (geo.profile, geo.timing),
             (ProfileChoice::Geo, Profile::Geo),
-            "a chosen profile is in force"
+            "a fixed profile takes effect immediately"
         );
 
         let auto = geo.with("profile", &json!("auto")).expect("fits");
         assert_eq!(
             (auto.profile, auto.timing),
             (ProfileChoice::Auto, Profile::Geo),
-            "until something is measured"
+            "auto keeps the current timing until latency is measured"
         );
 
         let wrong = Settings::default()

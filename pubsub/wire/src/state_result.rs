@@ -16,6 +16,8 @@ pub struct StateResult {
     /// Whether a dry run cannot predict the changes, because the state runs a command or depends
     /// on a state that does.
     pub may_run: bool,
+    /// Whether the state was not applied because the plan does not allow its change.
+    pub refused: bool,
     /// Whether `watch` and `onchanges` ignore the changes.
     pub skip_req: bool,
     /// Warnings for the author of the state.
@@ -30,6 +32,7 @@ impl StateResult {
             changes: changes.into(),
             comment: comment.into(),
             may_run: false,
+            refused: false,
             skip_req: false,
             warnings: Vec::new(),
         }

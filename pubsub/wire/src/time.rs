@@ -129,7 +129,8 @@ pub fn human(duration: Duration) -> String {
     }
 }
 
-/// Formats a duration of `millis` milliseconds as [`human`] does.
+/// Formats a duration of `millis` milliseconds in the unit that suits its length, such as `250 ms`,
+/// `2.5 s` or `10 min`.
 pub fn human_millis(millis: u64) -> String {
     human(Duration::from_millis(millis))
 }

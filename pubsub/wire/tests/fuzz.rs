@@ -132,8 +132,8 @@ fn master_list() -> MasterList {
     }
 }
 
-/// Checks that the fixture `name`, which the first version wrote, still decodes to `value`. Returns
-/// the current encoding of `value`.
+/// Checks that the fixture file `name`, which was encoded by Saltern's first version, still decodes
+/// to `value`. Returns the current encoding of `value`.
 ///
 /// Fixtures are only added and never changed, because the peer may be a master or minion of that
 /// version. `UPDATE_FIXTURES=1` writes the missing ones.
@@ -192,8 +192,15 @@ fn fuzz_master_list() {
     fuzz!("directory", decodes_and_round_trips::<MasterList>);
 }
 
+/// Fuzzes the decoder of the messages that a minion sends to a master. `keep!(target, name, bytes)`
+/// offers a valid input to the corpus.
+///
+/// `Attach` begins a session. A minion's primary session carries its work, and a standby session is
+/// a spare one to another master.
 #[test]
 fn fuzz_to_master() {
+    // `credit` says whether the minion asks the master for permission before it sends large
+    // returns.
     let attach = |credit| {
         let version = "0.1.0".into();
         let master_list = Some((1, 2));
@@ -210,16 +217,18 @@ fn fuzz_to_master() {
         }
     };
 
-    // Check each kind of message against its fixture, and offer it to the corpus.
+    // Check each kind of message against its stored encoding (the fixture), and offer it to the
+    // fuzz corpus.
+    let (with_credit, without_credit) = (true, false);
     keep!(
         "to_master",
         "attach",
-        check_fixture_and_encode("to_master-attach", &ToMaster::Attach(attach(false)))
+        check_fixture_and_encode("to_master-attach", &ToMaster::Attach(attach(without_credit)))
     );
     keep!(
         "to_master",
         "attach_credit",
-        check_fixture_and_encode("to_master-attach_credit", &ToMaster::Attach(attach(true)))
+        check_fixture_and_encode("to_master-attach_credit", &ToMaster::Attach(attach(with_credit)))
     );
     keep!(
         "to_master",
@@ -227,7 +236,7 @@ fn fuzz_to_master() {
         check_fixture_and_encode("to_master-want", &ToMaster::Want { bytes: 3 << 20 })
     );
     let standby_role = SessionRole::Standby { primary: MasterId(2), preferred: true };
-    let standby = Attach { role: standby_role, ..attach(false) };
+    let standby = Attach { role: standby_role, ..attach(without_credit) };
     keep!(
         "to_master",
         "standby",
@@ -269,6 +278,8 @@ fn fuzz_to_master() {
     fuzz!("to_master", decodes_and_round_trips::<ToMaster>);
 }
 
+/// Fuzzes the decoder of the messages that a master sends to a minion. A fixture is the stored
+/// encoding of a message, and its name may differ from that of the variant.
 #[test]
 fn fuzz_to_minion() {
     let grant = FanoutGrant {
@@ -335,6 +346,8 @@ fn fuzz_fanout_frame() {
     });
 }
 
+/// Fuzzes the compiling and matching of target expressions. The budget counts the steps and memory
+/// that they use. `keep!` offers a valid input to the corpus.
 #[test]
 fn fuzz_target() {
     let kinds = [

@@ -31,7 +31,7 @@ pub(crate) const LINKS_MAX: usize = 40;
 /// The locations outside a directory to which its symlinks may lead.
 #[derive(Debug, Clone, Default)]
 pub struct LinkPolicy {
-    /// All directories of the same tree.
+    /// All directories that make up the same file tree. Symlinks may lead from one to another.
     pub roots: Vec<PathBuf>,
     /// Further files and directories that the operator has allowed.
     pub targets: Vec<PathBuf>,
@@ -89,21 +89,20 @@ impl<'a> Boundary<'a> {
         }
     }
 
-    /// Opens the file or directory at `path` for reading. A pipe is opened without waiting for a
-    /// writer.
+    /// Opens the file or directory at `path`, which is relative to the boundary's root, for
+    /// reading. A pipe is opened without waiting for a writer.
     ///
-    /// # Errors
-    ///
-    /// As [`Boundary::resolve`], and if a link was swapped in meanwhile.
+    /// Fails with the operating system's error, or if a symlink leads to a location that is not
+    /// allowed or was swapped in meanwhile.
     pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
         open_real(&self.resolve(path)?)
     }
 
-    /// Returns the names in the directory at `path`, in no order.
+    /// Returns the names in the directory at `path`, which is relative to the boundary's root,
+    /// unsorted.
     ///
-    /// # Errors
-    ///
-    /// As [`Boundary::open`].
+    /// Fails if the directory cannot be read, or if a symlink leads to a location that is not
+    /// allowed.
     pub fn names(&self, path: impl AsRef<Path>) -> io::Result<Vec<OsString>> {
         let mut names = Vec::new();
         for entry in Dir::new(self.open(path)?)? {
@@ -120,8 +119,8 @@ impl<'a> Boundary<'a> {
         self.ignored.iter().any(|glob| glob.matches(path))
     }
 
-    /// Returns whether a symlink may lead to the real path `real`. It must be a published path of
-    /// the tree, or lie in an allowed link target.
+    /// Returns whether a symlink may lead to the real path `real`. It must lie in one of the tree's
+    /// directories (neither ignored nor in `.git`), or in a location that the operator has allowed.
     fn allows(&self, real: &Path) -> bool {
         let is_published = |root: &PathBuf| {
             let Ok(inside) = real.strip_prefix(root) else { return false };

@@ -18,16 +18,16 @@ use std::time::Duration;
 /// memory.
 pub const TREE_PATHS_BYTES_MAX: usize = 8 << 20;
 
-/// The maximum number of bytes of directory and symlink objects that one walk reads. The
-/// directories of the largest allowed tree take 14 MB.
+/// The maximum number of bytes of git directory and symlink objects that one walk through a file
+/// tree reads. The directories of the largest allowed tree take 14 MB.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of steps in one walk. A step is examining one name (also within a symlink's
-/// target) or reading one object.
+/// The maximum number of steps in one walk through a file tree. A step is examining one name (also
+/// within a symlink's target) or reading one git object.
 const STEPS_MAX: usize = 2_000_000;
 
-/// The time limit of one walk. Steps alone do not bound the time, because git may have to apply a
-/// long chain of deltas for each read.
+/// The time limit of one walk through a file tree. Limiting the number of reads does not bound the
+/// time, because git may have to apply a long chain of deltas for each read.
 const WALK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The maximum number of entries in one directory. It is the sum of a tree's limits for files and
@@ -51,8 +51,8 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Starts the budget of a walk through `repository`. An engine that never blocks needs no
-    /// deadline, and gets no thread.
+    /// Starts the resource budget of a walk through a file tree in `repository`. An in-memory
+    /// repository never blocks, so it gets no deadline and no timer thread.
     pub(crate) fn for_repository(repository: &dyn Repository) -> Result<Self, RepositoryError> {
         if repository.is_blocking() {
             Self::with_deadline(WALK_TIMEOUT)
@@ -70,8 +70,8 @@ impl Budget {
         Ok(Self { deadline: Some(Deadline::after(timeout)?), ..Self::default() })
     }
 
-    /// Charges one step. Fails with `Refused` if the walk has too many steps or is past its
-    /// deadline.
+    /// Counts one step (a name examined or an object read) against this budget. Fails with
+    /// `Refused` if the walk has too many steps or is past its deadline.
     pub(crate) fn step(&mut self) -> Result<(), RepositoryError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
@@ -90,8 +90,8 @@ impl Budget {
         }
     }
 
-    /// Charges the file or directory at `path`. Fails with `Refused` if the path or the whole tree
-    /// exceeds a limit.
+    /// Counts the file or directory at `path` against this budget. Fails with `Refused` if the path
+    /// or the whole tree exceeds a limit.
     pub(crate) fn charge_entry(&mut self, path: &str, is_dir: bool) -> Result<(), RepositoryError> {
         self.step()?;
 
@@ -121,8 +121,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Charges the `size` bytes of the file at `path`. Fails with `Refused` if the file or the
-    /// whole tree is too large.
+    /// Counts the `size` bytes of the file at `path` against this budget. Fails with `Refused` if
+    /// the file or the whole tree is too large.
     pub(crate) fn add_bytes(&mut self, path: &str, size: u64) -> Result<(), RepositoryError> {
         self.content_bytes = self.content_bytes.saturating_add(size);
         let excess = if size > FILE_BYTES_MAX {
@@ -135,7 +135,8 @@ impl Budget {
         refuse(format!("{excess}: serve large files over HTTPS, with source_hash"))
     }
 
-    /// Reads the content of the object `id`, which must be of `kind`, and charges it.
+    /// Reads the content of the git object `id`, which must be of `kind`, and counts its size
+    /// against this budget.
     pub(crate) fn read(
         &mut self,
         repository: &dyn Repository,

@@ -111,7 +111,10 @@ impl Scan {
 impl Hashed {
     /// Returns the total size in bytes of the files among the objects `ids`.
     pub fn bytes_of(&self, ids: &[ObjectId]) -> u64 {
-        ids.iter().filter_map(|id| self.objects.blobs.get(id)).map(|(_, stamp)| stamp.size).sum()
+        ids.iter()
+            .filter_map(|id| self.objects.blobs.get(id))
+            .map(|(_, fingerprint)| fingerprint.size)
+            .sum()
     }
 
     /// Returns the ids of all git objects of the directory.
@@ -137,16 +140,16 @@ impl Directory {
         let directory = boundary.open("").map_err(|error| unreadable(&self.path, "", &error))?;
         let budget = Budget::for_host()?;
 
-        let mut walk = Scanner {
+        let mut scanner = Scanner {
             root: &self.path,
             boundary,
             budget,
             ancestors: Vec::new(),
             notes: Vec::new(),
         };
-        let top = walk.scan_dir("", &directory.into())?;
-        walk.notes.sort();
-        Ok(Scan { top: Arc::new(top), notes: walk.notes })
+        let top = scanner.scan_dir("", &directory.into())?;
+        scanner.notes.sort();
+        Ok(Scan { top: Arc::new(top), notes: scanner.notes })
     }
 
     /// Computes the git object ids of everything in `scan`. Files that have not changed since the
@@ -182,19 +185,19 @@ impl Directory {
                 continue;
             }
 
-            let (path, stamp) =
+            let (path, fingerprint) =
                 hashed.objects.blobs.get(id).ok_or(RepositoryError::Missing(*id))?;
-            out.write_all(ObjectKind::Blob.header(stamp.size).as_bytes())?;
-            self.read(&boundary, path, *stamp, |file| {
-                Ok(Some(io::copy(&mut file.take(stamp.size), out)?))
+            out.write_all(ObjectKind::Blob.header(fingerprint.size).as_bytes())?;
+            self.read(&boundary, path, *fingerprint, |file| {
+                Ok(Some(io::copy(&mut file.take(fingerprint.size), out)?))
             })?;
         }
 
         Ok(out.flush()?)
     }
 
-    /// Stores the `missing` objects of `hashed` in `repository`, and returns the id of the commit
-    /// (the layer) that represents the directory.
+    /// Stores the `missing` git objects of `hashed` in `repository`, and returns the id of the
+    /// commit that represents the directory.
     ///
     /// Fails with `Refused` if a file is unreadable or has changed, or with the repository's error.
     pub fn store(
@@ -240,52 +243,55 @@ impl Directory {
             let path = join(dir, name);
             let entry = match node {
                 Node::Directory(nodes) => self.hash_dir(boundary, &path, nodes, before, objects)?,
-                Node::File(stamp) => self.hash_file(boundary, path, *stamp, before, objects)?,
+                Node::File(fingerprint) => {
+                    self.hash_file(boundary, path, *fingerprint, before, objects)?
+                }
             };
             tree.entries.insert(name.clone(), entry);
         }
         objects.draft.add_dir(&tree)
     }
 
-    /// Hashes one file, unless `before` has its id already. Records it in `objects` and returns its
-    /// tree entry.
+    /// Hashes one file, unless the earlier result `before` has its git object id already. Records
+    /// it in `objects` and returns its tree entry.
     fn hash_file(
         &self,
         boundary: &Boundary<'_>,
         path: String,
-        stamp: FileFingerprint,
+        fingerprint: FileFingerprint,
         before: Option<&Hashed>,
         objects: &mut Objects,
     ) -> Result<Entry, RepositoryError> {
-        let info = ObjectInfo { kind: ObjectKind::Blob, size: stamp.size };
-        let id = match before.and_then(|before| before.objects.ids.get(&stamp)) {
+        let info = ObjectInfo { kind: ObjectKind::Blob, size: fingerprint.size };
+        let id = match before.and_then(|before| before.objects.ids.get(&fingerprint)) {
             Some(id) => *id,
-            None => {
-                self.read(boundary, &path, stamp, |file| copy_hashed(info, file, &mut io::sink()))?
-            }
+            None => self.read(boundary, &path, fingerprint, |file| {
+                copy_hashed(info, file, &mut io::sink())
+            })?,
         };
 
         // Git only stores the executable bit, so any other mode goes into the list of modes.
-        let kind = if stamp.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
-        if stamp.mode != kind.default_mode() {
-            objects.modes.0.insert(path.clone(), stamp.mode);
+        let kind =
+            if fingerprint.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
+        if fingerprint.mode != kind.default_mode() {
+            objects.modes.0.insert(path.clone(), fingerprint.mode);
         }
 
-        objects.ids.insert(stamp, id);
-        objects.blobs.insert(id, (path, stamp));
+        objects.ids.insert(fingerprint, id);
+        objects.blobs.insert(id, (path, fingerprint));
         Ok(Entry { kind, id })
     }
 
-    /// Opens the scanned file at `path` and calls `read` on it. Fails if the file differs from
-    /// `stamp` before or after the call, or if `read` returns `None`.
+    /// Opens the scanned file at `path` and calls `read` on it. Fails if the file's metadata
+    /// differs from `fingerprint` before or after the call, or if `read` returns `None`.
     ///
-    /// The path is checked against the boundary again, because symlinks may have changed since the
+    /// The path is checked against `boundary` again, because symlinks may have changed since the
     /// scan.
     fn read<T>(
         &self,
         boundary: &Boundary<'_>,
         path: &str,
-        stamp: FileFingerprint,
+        fingerprint: FileFingerprint,
         read: impl FnOnce(&mut File) -> Result<Option<T>, RepositoryError>,
     ) -> Result<T, RepositoryError> {
         let read_error = |error: io::Error| unreadable(&self.path, path, &error);
@@ -301,7 +307,7 @@ impl Directory {
         // Compare the metadata before and after reading, so that a half-written file is never used.
         let mut file = open_real(&real).map_err(read_error)?;
         let is_unchanged = |file: &File| {
-            rustix::fs::fstat(file).is_ok_and(|found| FileFingerprint::of(&found) == stamp)
+            rustix::fs::fstat(file).is_ok_and(|stat| FileFingerprint::of(&stat) == fingerprint)
         };
         let value = if is_unchanged(&file) {
             read(&mut file).map_err(|error| error.with_path(path))?
@@ -373,16 +379,16 @@ impl Scanner<'_> {
         directory: &OwnedFd,
         name: &str,
     ) -> Result<Option<Node>, RepositoryError> {
-        let found = self.examine(path, directory, name);
-        self.budget.charge_entry(path, matches!(found, Ok(ExaminedEntry::Directory(_))))?;
+        let examined = self.examine(path, directory, name);
+        self.budget.charge_entry(path, matches!(examined, Ok(ExaminedEntry::Directory(_))))?;
 
-        match found {
+        match examined {
             Ok(ExaminedEntry::Directory(inner)) => {
                 return Ok(Some(Node::Directory(self.scan_dir(path, &inner)?)));
             }
-            Ok(ExaminedEntry::File(stamp)) => {
-                self.budget.add_bytes(path, stamp.size)?;
-                return Ok(Some(Node::File(stamp)));
+            Ok(ExaminedEntry::File(fingerprint)) => {
+                self.budget.add_bytes(path, fingerprint.size)?;
+                return Ok(Some(Node::File(fingerprint)));
             }
             Ok(ExaminedEntry::Other) => {
                 self.notes.push(format!("{path} is left out: it is neither a file nor a directory"))
@@ -396,19 +402,19 @@ impl Scanner<'_> {
         Ok(None)
     }
 
-    /// Examines `name` in `directory`, which appears at `path`. A link is followed if the boundary
-    /// allows it.
+    /// Examines `name` in `directory`, which appears at `path` in the tree. A symlink is followed
+    /// if it leads to an allowed location.
     fn examine(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<ExaminedEntry> {
-        let mut found = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        let mut stat = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let mut target = None;
-        if FileType::from_raw_mode(found.st_mode) == FileType::Symlink {
+        if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
             let real = self.boundary.resolve(path)?;
-            found = rustix::fs::lstat(&real)?;
+            stat = rustix::fs::lstat(&real)?;
             target = Some(real);
         }
 
-        Ok(match (FileType::from_raw_mode(found.st_mode), target) {
-            (FileType::RegularFile, _) => ExaminedEntry::File(FileFingerprint::of(&found)),
+        Ok(match (FileType::from_raw_mode(stat.st_mode), target) {
+            (FileType::RegularFile, _) => ExaminedEntry::File(FileFingerprint::of(&stat)),
             (FileType::Directory, Some(real)) => ExaminedEntry::Directory(open_real(&real)?.into()),
             (FileType::Directory, None) => {
                 ExaminedEntry::Directory(open_in(directory, Path::new(name), OFlags::DIRECTORY)?)

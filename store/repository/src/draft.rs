@@ -23,7 +23,7 @@ impl Draft {
         Ok(Entry { kind: EntryKind::Directory, id: self.add(tree.to_object())? })
     }
 
-    /// Adds the commit of a layer or revision with the git tree `files` and the file `modes`, and
+    /// Adds a git commit with the git tree `files`, the file `modes` and the given `parents`, and
     /// returns its id.
     pub(crate) fn add_commit(
         &mut self,

@@ -52,11 +52,11 @@ pub trait Repository: Any + Send + Sync {
     /// Fails with `Refused` if the stream is malformed, and with `Io` if storing fails.
     fn write(&self, count: u32, stream: &mut dyn Read) -> Result<(), RepositoryError>;
 
-    /// Writes a pack of all objects that are reachable from the commits `want` but not from the
+    /// Writes a git pack of all objects that are reachable from the commits `want` but not from the
     /// commits `have`.
     ///
-    /// Commits in `have` that this repository does not hold are ignored. The same request may give
-    /// different packs.
+    /// Commits in `have` are ignored unless [`Repository::hold`] protects them in this repository.
+    /// The same request may give different packs.
     ///
     /// Fails if a wanted object is missing or damaged, or if writing fails.
     fn pack(
@@ -87,13 +87,13 @@ pub trait Repository: Any + Send + Sync {
     /// Fails if the repository cannot be read.
     fn held(&self) -> Result<BTreeSet<ObjectId>, RepositoryError>;
 
-    /// Deletes all objects that no held commit reaches, including those of a push in progress. All
-    /// remaining objects are rewritten.
+    /// Deletes all objects that are not reachable from a commit protected by [`Repository::hold`],
+    /// including those of a push in progress. All remaining objects are rewritten.
     ///
-    /// Fails with `Corrupt` if a held commit is damaged, and with `Io` if writing fails.
+    /// Fails with `Corrupt` if a protected commit is damaged, and with `Io` if writing fails.
     fn collect_garbage(&self) -> Result<(), RepositoryError>;
 
-    /// Reads and verifies all held commits.
+    /// Reads and verifies all commits that [`Repository::hold`] protects from garbage collection.
     ///
     /// Fails with [`RepositoryError::Corrupt`] if an object is damaged or missing.
     fn verify(&self) -> Result<(), RepositoryError>;

@@ -15,8 +15,8 @@ use saltern_wire::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The number of file sizes that are requested from the repository between two checks of the
-/// deadline.
+/// The number of file sizes that are requested from the repository between two checks of a tree
+/// walk's deadline.
 const SIZES_PER_REQUEST: usize = 80;
 
 /// The options for importing a user's git commit as a layer (one source's files in an environment).
@@ -26,14 +26,15 @@ pub struct ImportOptions<'a> {
     pub root: &'a str,
     /// The path at which the files appear in the environment: Salt's `mountpoint`.
     pub mountpoint: &'a str,
-    /// Whether the commit becomes the layer's parent, so that it is retained with its history.
+    /// Whether the user's commit becomes the parent of the imported commit, so that it is retained
+    /// with its history.
     pub keeps_history: bool,
 }
 
-/// The result of importing a git commit as a layer.
+/// The result of importing a git commit as a layer (one source's files in an environment).
 #[derive(Debug)]
 pub struct Imported {
-    /// The id of the layer's commit.
+    /// The id of the new commit with the imported files.
     pub layer: ObjectId,
     /// One message for each path that was left out.
     pub notes: Vec<String>,
@@ -41,8 +42,9 @@ pub struct Imported {
     pub stored_bytes: u64,
 }
 
-/// Stores the files of a user's `commit` as a layer, replacing each symlink with its target. One
-/// budget covers the whole walk, including the link targets.
+/// Stores the files of a user's `commit` as a layer, which is a commit with one source's files in
+/// an environment. Each symlink is replaced with its target. One resource budget covers the whole
+/// walk, including the link targets.
 ///
 /// Fails with `Refused` if `import.root` is not a directory, a link loops or leaves the repository,
 /// there is a submodule, or a limit is exceeded. Also fails if an object cannot be read or stored.
@@ -54,7 +56,7 @@ pub fn from_commit(
     let root = Root { files: read_commit(&**repository, commit)?.tree, modes: None };
     let view = View::from_root(Arc::clone(repository), root);
     let budget = Budget::for_repository(&**repository)?;
-    let mut walk = Importer {
+    let mut importer = Importer {
         view,
         draft: Draft::default(),
         budget,
@@ -63,9 +65,9 @@ pub fn from_commit(
     };
 
     // Copy the directory that is served.
-    let mut top = match walk.resolve(import.root)? {
+    let mut top = match importer.resolve(import.root)? {
         Some((real, entry)) if entry.kind == EntryKind::Directory => {
-            walk.import_dir("", &real, entry)?
+            importer.import_dir("", &real, entry)?
         }
         _ => {
             return Err(RepositoryError::Refused(format!(
@@ -77,20 +79,21 @@ pub fn from_commit(
 
     // Wrap it in the directories of the mountpoint, innermost first.
     for name in split_path(import.mountpoint)?.into_iter().rev() {
-        top = walk.draft.add_dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
+        top = importer.draft.add_dir(&Tree { entries: [(name.to_owned(), top)].into() })?;
     }
 
-    let layer = walk.draft.add_commit(
+    // The user's commit becomes the layer's parent only if its history is to be kept.
+    let layer = importer.draft.add_commit(
         top.id,
         &Modes::default(),
         Vec::from_iter(import.keeps_history.then_some(commit)),
     )?;
-    let stored_bytes = walk.draft.store(&**repository)?;
-    Ok(Imported { layer, notes: walk.notes, stored_bytes })
+    let stored_bytes = importer.draft.store(&**repository)?;
+    Ok(Imported { layer, notes: importer.notes, stored_bytes })
 }
 
-/// Stores a layer commit for a git tree and a list of modes that are already stored, and returns
-/// its id. Use [`check`] to validate the files in it.
+/// Stores a commit for the git tree and the list of file modes in `root`, which are already stored,
+/// and returns its id. Use [`check`] to validate the files in it.
 ///
 /// Fails if either object is missing or malformed, or if storing fails.
 pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, RepositoryError> {
@@ -103,7 +106,7 @@ pub fn from_root(repository: &dyn Repository, root: Root) -> Result<ObjectId, Re
     Ok(layer)
 }
 
-/// Stores `files`, given as pairs of path and content, as a layer commit and returns its id.
+/// Stores `files`, given as pairs of path and content, as a git commit and returns its id.
 ///
 /// Fails if the objects cannot be stored.
 pub fn from_files(
@@ -138,8 +141,8 @@ fn build_tree(draft: &mut Draft, files: &[(&str, &[u8])]) -> Result<Entry, Repos
     draft.add_dir(&tree)
 }
 
-/// The contents of a validated layer or revision. It is complete, has only files and directories,
-/// and is within the limits.
+/// The contents of a validated commit of Salt files. It is complete, has only files and
+/// directories, and is within the limits.
 pub struct Checked {
     /// All files and directories, by path.
     pub listing: Listing,
@@ -147,7 +150,7 @@ pub struct Checked {
     pub sizes: BTreeMap<ObjectId, u64>,
 }
 
-/// Validates every entry of a layer or revision, and returns its listing and file sizes.
+/// Validates every entry of the commit that `view` shows, and returns its listing and file sizes.
 ///
 /// Fails with `Missing` if an object is absent, and with `Refused` if an entry is neither a file
 /// nor a directory or the tree exceeds a limit.
@@ -187,7 +190,7 @@ struct Importer {
 
 impl Importer {
     /// Copies the directory `dir` with its symlinks resolved, and returns the copy's entry. `path`
-    /// is its path in the layer, and `real` is its path in the source commit.
+    /// is its path in the copy, and `real` is its path in the source commit.
     fn import_dir(&mut self, path: &str, real: &str, dir: Entry) -> Result<Entry, RepositoryError> {
         if self.ancestors.iter().any(|ancestor| ancestor == real) {
             return Err(link_loop_error(path));
@@ -206,8 +209,9 @@ impl Importer {
         self.draft.add_dir(&tree)
     }
 
-    /// Copies one entry, following it if it is a symlink. Returns `None`, and adds a note, for a
-    /// dangling link.
+    /// Copies one git tree entry, following it if it is a symlink. `path` is its path in the copy,
+    /// and `real` is its path in the source commit. Returns `None`, and adds a note, for a dangling
+    /// link.
     fn import_entry(
         &mut self,
         path: &str,

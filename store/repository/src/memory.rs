@@ -20,7 +20,8 @@ struct Content {
 }
 
 impl MemoryRepository {
-    /// Simulates a power loss by dropping every object that no held commit reaches.
+    /// Simulates a power loss by dropping every object that is not reachable from a commit
+    /// protected by [`Repository::hold`].
     pub fn lose_power(&self) {
         // If a held commit is already damaged, the collection fails and changes nothing.
         let _ = self.collect_garbage();
@@ -75,8 +76,8 @@ impl Content {
         Ok(reached)
     }
 
-    /// Returns the ids of all objects that held commits reach. Fails with `Corrupt` if any is
-    /// missing or malformed.
+    /// Returns the ids of all objects that are reachable from the commits protected from garbage
+    /// collection. Fails with `Corrupt` if any is missing or malformed.
     fn held_objects(&self) -> Result<BTreeSet<ObjectId>, RepositoryError> {
         let reached = self.reached_from(self.held.iter().copied().collect());
         reached.map_err(|error| RepositoryError::Corrupt(error.to_string()))

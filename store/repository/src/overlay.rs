@@ -8,10 +8,13 @@ use crate::view::{join, read_modes, read_root};
 use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
 use std::collections::BTreeMap;
 
-/// Merges the commits `layers` into one revision, stores it and returns its id. The first layer
-/// that has a path wins. Only directories that occur in several layers are read.
+/// Merges the commits `layers`, one for each source of a Salt environment, into one commit. Stores
+/// it and returns its id.
 ///
-/// Fails if an object cannot be read or stored, or if the walk exceeds its budget.
+/// The first layer that has a path wins. Only directories that occur in several layers are read.
+///
+/// Fails if an object cannot be read or stored, or if the merge exceeds its limits on memory or
+/// time.
 pub fn overlay(
     repository: &dyn Repository,
     layers: &[ObjectId],
@@ -34,14 +37,14 @@ pub fn overlay(
     Ok(revision)
 }
 
-/// The entries that the layers have at one path, each with the index of its layer.
+/// The entries that the commits being merged have at one path, each with the index of its commit.
 type Candidates = Vec<(usize, Entry)>;
 
-/// A merge of several layers in progress.
+/// A merge in progress of several layers, the commits that an environment's sources contribute.
 struct Merge<'a> {
     repository: &'a dyn Repository,
     budget: Budget,
-    /// The file modes of each layer.
+    /// The file modes of each commit that is being merged.
     layer_modes: Vec<Modes>,
     /// The file modes of the merged revision.
     modes: Modes,
@@ -49,8 +52,8 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// Merges the directories that several layers have at `path`, and returns the entry of the
-    /// result.
+    /// Merges `dirs`, the directories that several commits have at `path`, and returns the entry of
+    /// the result.
     fn merge_dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
         for (layer, dir) in dirs {
@@ -67,8 +70,9 @@ impl Merge<'_> {
         self.draft.add_dir(&tree)
     }
 
-    /// Returns the revision's entry at `path`. The first candidate wins, but if it is a directory,
-    /// the other directories are merged into it.
+    /// Returns the merged entry at `path`, given the entries that the commits being merged have
+    /// there. The first candidate wins, but if it is a directory, the other directories are merged
+    /// into it.
     fn choose(&mut self, path: &str, mut candidates: Candidates) -> Result<Entry, RepositoryError> {
         let (layer, first) = candidates[0];
         candidates.retain(|(_, entry)| entry.kind == EntryKind::Directory);

@@ -40,8 +40,8 @@ impl Default for TreeCache {
     }
 }
 
-/// A read-only view of the files in one git commit, which is a revision or a layer of an
-/// environment.
+/// A read-only view of the files in one git commit, which holds either a whole Salt environment or
+/// one source's part of it.
 pub struct View {
     repository: Arc<dyn Repository>,
     root: Root,
@@ -51,7 +51,8 @@ pub struct View {
 impl View {
     /// Opens the commit `revision` with a cache of its own.
     ///
-    /// Fails if the commit is missing or does not have the format of a revision.
+    /// Fails if the commit is missing or does not have the layout that this crate writes (a file
+    /// tree and optional file modes).
     pub fn open(
         repository: Arc<dyn Repository>,
         revision: ObjectId,
@@ -61,7 +62,8 @@ impl View {
 
     /// Opens the commit `revision` with the shared `cache` of `repository`.
     ///
-    /// Fails if the commit is missing or does not have the format of a revision.
+    /// Fails if the commit is missing or does not have the layout that this crate writes (a file
+    /// tree and optional file modes).
     pub fn open_with(
         repository: Arc<dyn Repository>,
         revision: ObjectId,
@@ -116,8 +118,9 @@ impl View {
     ///
     /// Fails if `prefix` is invalid, a directory cannot be read, or the tree exceeds a limit.
     pub fn list(&self, prefix: &str) -> Result<Listing, RepositoryError> {
-        let found = self.entries_below(prefix, &mut Budget::for_repository(self.repository())?)?;
-        Ok(found.into_iter().collect())
+        let entries =
+            self.entries_below(prefix, &mut Budget::for_repository(self.repository())?)?;
+        Ok(entries.into_iter().collect())
     }
 
     /// Lists all files and directories without filling the view's cache. The parsed directories are
@@ -128,12 +131,12 @@ impl View {
         self.list_within(&mut Budget::for_repository(self.repository())?)
     }
 
-    /// Lists all files and directories like [`View::list_uncached`], but charges the caller's
-    /// `budget`.
+    /// Lists all files and directories without filling the view's cache, and counts the work
+    /// against `budget`.
     pub(crate) fn list_within(&self, budget: &mut Budget) -> Result<Listing, RepositoryError> {
-        let found =
+        let entries =
             Self::from_root(Arc::clone(&self.repository), self.root).entries_below("", budget)?;
-        Ok(found.into_iter().collect())
+        Ok(entries.into_iter().collect())
     }
 
     /// Returns the paths and entries below the directory `prefix`, unsorted.
@@ -145,7 +148,7 @@ impl View {
         let top = self.entry(prefix)?.filter(|entry| entry.kind == EntryKind::Directory);
         let prefix = split_path(prefix)?.join("/");
         let mut pending = Vec::from_iter(top.map(|top| (prefix, top.id)));
-        let mut found = Vec::new();
+        let mut entries = Vec::new();
         while let Some((dir, id)) = pending.pop() {
             for (name, entry) in
                 &self.dir(id, budget).map_err(|error| error.with_path(&dir))?.entries
@@ -155,11 +158,11 @@ impl View {
                 if entry.kind == EntryKind::Directory {
                     pending.push((path.clone(), entry.id));
                 }
-                found.push((path, *entry));
+                entries.push((path, *entry));
             }
         }
 
-        Ok(found)
+        Ok(entries)
     }
 
     /// Returns the file modes that a git tree cannot express.

@@ -12,8 +12,8 @@ use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The maximum size of a file that is overwritten in place, in bytes. The log's durable mark is
-/// such a file and has 8192 bytes.
+/// The maximum size of a file that is overwritten in place, in bytes. The file that records how far
+/// the Raft log was synced is such a file, and has 8192 bytes.
 const FIXED_BYTES_MAX: usize = 64 * 1024;
 
 /// Creates `dir` and its parents with mode 0700, and checks that `dir` is writable and readable.
@@ -193,6 +193,8 @@ impl FixedFile for DiskFixedFile {
 /// Fails on an I/O error.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|error| StoreError::file("renaming", from, &error))?;
+
+    // A test may enable a deliberate bug that skips the sync.
     if planted::is(Planted::RenameWithoutDirsync) {
         return Ok(());
     }

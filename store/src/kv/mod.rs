@@ -39,10 +39,10 @@ use std::sync::Arc;
 /// be renamed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
-    /// Log index → Raft log entry with version and checksum. Part of the log instance.
+    /// Log index → Raft log entry with version and checksum. Part of the Raft log's database.
     Log,
-    /// The Raft vote, the committed position and the last purged position. Part of the log
-    /// instance.
+    /// The Raft vote, the committed position and the last purged position. Part of the Raft log's
+    /// database.
     LogMeta,
     /// Cluster-wide rows: the last applied position, logical time, counters, settings, and the
     /// cluster's identity and CA.
@@ -53,7 +53,8 @@ pub enum Table {
     Denied,
     /// Minion ordinal (its permanent number) → minion id. These rows are never removed.
     Minions,
-    /// Minion ordinal → the minion's grains, version and incarnation.
+    /// Minion ordinal (its permanent number) → the minion's grains, its version, and the id of its
+    /// installation (incarnation).
     Facts,
     /// Jid → the job as it was submitted.
     Jobs,
@@ -61,18 +62,20 @@ pub enum Table {
     OpenJobs,
     /// Jid → the time at which the job finished, and the number of minions that returned.
     JobEnds,
-    /// Jid, minion ordinal → the minion's progress in the job. No row means that it is waiting.
+    /// Jid, minion ordinal (its number) → the minion's progress in the job. No row means that it is
+    /// waiting.
     Progress,
-    /// Jid, minion ordinal → the recorded return.
+    /// Jid, minion ordinal (its number) → the recorded return.
     Returns,
-    /// Jid, minion ordinal, part number → one part of a return that has several parts.
+    /// Jid, minion ordinal (its number), part number → one part of a return that has several parts.
     Parts,
-    /// Jid, minion ordinal, digest, part number → a return that arrived after a different return
-    /// had been recorded for the same job and minion.
+    /// Jid, minion ordinal (its number), digest, part number → a return that arrived after a
+    /// different return had been recorded for the same job and minion.
     Conflicts,
-    /// Jid, minion ordinal, digest, part number → a return for a job that is not in the tables.
+    /// Jid, minion ordinal (its number), digest, part number → a return for a job that is not in
+    /// the tables.
     Orphans,
-    /// Minion ordinal, function → the newest mine value, or a tombstone.
+    /// Minion ordinal (its number), function → the newest mine value, or a tombstone.
     Mine,
     /// Master id → a master that has joined the cluster.
     Masters,
@@ -80,19 +83,21 @@ pub enum Table {
     Tokens,
     /// Request id → the response to the first attempt, which is repeated for retries.
     Requests,
-    /// The index of deadlines and expiry times. A key consists of kind, time and subject.
+    /// All deadlines and expiry times. A row's key consists of the kind of timer, its time, and the
+    /// id of the thing that is due.
     Timeline,
-    /// Tree, environment name → the environment and its usable file revisions.
+    /// Tree (files or pillar), environment name → the environment and the git commits of it that
+    /// jobs may use.
     Environments,
-    /// Minion ordinal → the minion's labels, and secret name → the encrypted secret.
+    /// Minion ordinal (its number) → the minion's labels, and secret name → the encrypted secret.
     Pillar,
 }
 
 impl Table {
-    /// The tables of a log instance.
+    /// The tables of the database that holds the Raft log.
     pub const OF_LOG: [Self; 2] = [Self::Log, Self::LogMeta];
 
-    /// The tables of a state instance.
+    /// The tables of the database that holds the replicated state.
     pub const OF_STATE: [Self; 20] = [
         Self::Meta,
         Self::Keys,
@@ -320,14 +325,14 @@ pub trait Kv: Send + Sync + 'static {
 
     /// Applies `batch` atomically.
     ///
-    /// The changes are visible when this returns. They are durable only after [`Kv::sync`] on a log
-    /// instance, or after [`Kv::flush`] on a state instance.
+    /// The changes are visible when this returns. They are durable only after [`Kv::sync`] in the
+    /// Raft log's database, or after [`Kv::flush`] in that of the replicated state.
     ///
     /// Fails on an I/O error or if the instance is read-only.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Blocks until all earlier writes to a log instance are durable. Does nothing on a state
-    /// instance.
+    /// Blocks until all earlier writes are durable, if this is the Raft log's database. Does
+    /// nothing in the database of the replicated state, which needs [`Kv::flush`].
     ///
     /// Fails on an I/O error.
     fn sync(&self) -> Result<(), StoreError>;
@@ -420,34 +425,34 @@ pub trait FixedFile: Send + Sync {
 /// A storage engine, which opens database instances and also handles the plain files next to them,
 /// such as those of snapshots.
 pub trait Engine: Send + Sync + 'static {
-    /// Opens the log instance in `dir`, creating it if necessary.
+    /// Opens the Raft log's database in `dir`, creating it if necessary.
     ///
     /// Fails with [`StoreError::Locked`] if the instance is already open. Also fails if it is
     /// corrupt or was written by a newer build, or on an I/O error.
     fn open_log(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Opens the state instance in `dir`, creating it if necessary. `dir` may be a copy of a
-    /// checkpoint.
+    /// Opens the database of the replicated state in `dir`, creating it if necessary. `dir` may be
+    /// a copy of a checkpoint.
     ///
     /// Fails with [`StoreError::Locked`] if the instance is already open. Also fails if it is
     /// corrupt or was written by a newer build, or on an I/O error.
     fn open_state(&self, dir: &Path) -> Result<Arc<dyn Kv>, StoreError>;
 
-    /// Returns whether an instance has ever been created in `dir`.
+    /// Returns whether a database has ever been created in `dir`.
     ///
     /// Fails if the directory cannot be listed.
     fn has_instance(&self, dir: &Path) -> Result<bool, StoreError>;
 
-    /// Locks the instance in `dir`, so that it cannot be opened for writing until the returned
-    /// guard is dropped. Does nothing if there is no instance.
+    /// Locks the database in `dir`, so that it cannot be opened for writing until the returned
+    /// guard is dropped. Does nothing if there is no database.
     ///
-    /// Fails with [`StoreError::Locked`] if the instance is already open.
+    /// Fails with [`StoreError::Locked`] if the database is already open.
     fn lock_instance(&self, dir: &Path) -> Result<Box<dyn Send>, StoreError>;
 
-    /// Opens the instance in `dir` read-only, without changing any file. The result has the same
+    /// Opens the database in `dir` read-only, without changing any file. The result has the same
     /// rows as a normal open would have, but all writes to it fail.
     ///
-    /// Fails if the instance is missing, corrupt or unreadable.
+    /// Fails if the database is missing, corrupt or unreadable.
     fn open_read_only(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError>;
 
     /// Creates a directory and its missing parents.

@@ -72,10 +72,11 @@ impl RocksEngine {
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
         check_current_file(dir)?;
 
+        let verifying = false;
         let db = DB::open_cf_descriptors(
             &instance_options(kind),
             dir,
-            column_families(kind, &cache, false),
+            column_families(kind, &cache, verifying),
         )
         .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {
@@ -88,8 +89,9 @@ impl RocksEngine {
     }
 }
 
-/// Returns the column families for an instance of this kind. The list includes `default`, which
-/// RocksDB requires and which stays empty.
+/// Returns the column families for a database of this kind. The list includes `default`, which
+/// RocksDB requires and which stays empty. With `verifying`, their options make a full scan read
+/// and check every block.
 fn column_families(
     kind: InstanceKind,
     cache: &Cache,
@@ -123,6 +125,8 @@ fn instance_options(kind: InstanceKind) -> Options {
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+
+    // A test may enable a deliberate bug that restores RocksDB's unsafe default.
     if planted::is(Planted::DefaultWalRecovery) {
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     }
@@ -150,7 +154,8 @@ fn instance_options(kind: InstanceKind) -> Options {
 fn table_options(name: &str, cache: &Cache, verifying: bool) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
-    blocks.set_bloom_filter(10.0, false);
+    let (bits_per_key, block_based) = (10.0, false);
+    blocks.set_bloom_filter(bits_per_key, block_based);
 
     // When verifying, keep index and filter blocks out of the cache. RocksDB then reads and checks
     // them as soon as it opens a table file.
@@ -257,6 +262,7 @@ impl Kv for RocksKv {
             .map_err(|error| self.store_error("reading", &error))
     }
 
+    /// Calls `visit` with each row of `table` in `span`, in the order `direction`, until it breaks.
     fn visit(
         &self,
         table: Table,
@@ -291,7 +297,7 @@ impl Kv for RocksKv {
 
     #[allow(
         deprecated,
-        reason = "it is called of no use without removed ranges, and these are what it is used for"
+        reason = "`set_ignore_range_deletions` is deprecated, but is needed to read deleted ranges"
     )]
     fn verify(&self, table: Table, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         let mut options = ReadOptions::default();
@@ -400,9 +406,9 @@ impl Kv for RocksKv {
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
         // RocksDB flushes all tables atomically as part of creating the checkpoint.
-        let made =
+        let created =
             Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
-        made.map_err(|error| self.store_error("making a checkpoint", &error))?;
+        created.map_err(|error| self.store_error("making a checkpoint", &error))?;
         for name in disk::list(into)? {
             disk::sync(&into.join(name))?;
         }
@@ -435,11 +441,13 @@ impl Engine for RocksEngine {
         options.enable_statistics();
 
         let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+        let verifying = true;
+        let error_if_wal_exists = false;
         let db = DB::open_cf_descriptors_read_only(
             &options,
             dir,
-            column_families(kind, &cache, true),
-            false,
+            column_families(kind, &cache, verifying),
+            error_if_wal_exists,
         )
         .map_err(|error| open_error(dir, &error))?;
         Ok(Arc::new(RocksKv {

@@ -27,7 +27,8 @@ const BYTES_MAX: usize = 256 * 1024;
 /// there are more, the scan drains the cache to the engine without checking.
 const SEARCHED_ROWS_MAX: usize = 64;
 
-/// A state instance with a write-back cache. Dropping it writes the cached rows to the engine.
+/// The database of the replicated state, behind a write-back cache. Dropping it writes the cached
+/// rows to the database.
 pub(super) struct WriteBack {
     engine: Arc<dyn Kv>,
     cache: RwLock<Cache>,

@@ -141,9 +141,9 @@ pub(crate) struct Tail<E> {
 }
 
 impl<E: LogEntry> Log<E> {
-    /// Opens the log in `dir`, creating it and its durable mark if necessary. Verifies every entry,
-    /// and checks against the mark that no synced write has been lost. Any corruption that is
-    /// found, now or later, is recorded in `health`.
+    /// Opens the log in `dir`, creating it if necessary. Verifies every entry, and checks that no
+    /// synced write has been lost, using a separate file that records how far the log was synced
+    /// (the durable mark). Any corruption that is found, now or later, is recorded in `health`.
     ///
     /// Fails with [`StoreError::Corrupt`] if a check fails. Also fails if the log is already open
     /// or was written by a newer build, or on an I/O error.
@@ -157,7 +157,8 @@ impl<E: LogEntry> Log<E> {
         health.inspect_result(opened)
     }
 
-    /// Does the work of [`Log::open`], except for recording a failure in `health`.
+    /// Opens and verifies the log in `dir`, and starts its writer. Unlike [`Log::open`], does not
+    /// record a failure in `health`.
     fn open_checked(
         engine: &dyn Engine,
         dir: &Path,
@@ -171,13 +172,15 @@ impl<E: LogEntry> Log<E> {
         // writes.
         let path = dir.with_file_name(mark::FILE);
         let mark = match Mark::open(engine, &path)? {
-            Some((mut mark, found)) => {
+            Some((mut mark, stored_mark)) => {
                 if !planted::is(Planted::DefaultWalRecovery) {
-                    found.row.check(&log_summary)?;
+                    stored_mark.row.check(&log_summary)?;
                 }
 
                 // Repair a mark that was half written or that lags behind the log.
-                if found.torn_slot.is_some() || found.row.generation < log_summary.generation {
+                if stored_mark.torn_slot.is_some()
+                    || stored_mark.row.generation < log_summary.generation
+                {
                     mark.write(&log_summary)?;
                     mark.sync()?;
                 }
@@ -214,15 +217,19 @@ impl<E: LogEntry> Log<E> {
             last = Some(*index);
         }
 
+        // Cache the entries under the number of this write, which keeps them in memory until it is
+        // done.
         let number = queue.next_number();
         for (entry, (_, row)) in entries.into_iter().zip(&rows) {
             queue.tail.push(entry, row.len(), number);
         }
 
-        // A planted bug, for testing the checkers, acknowledges some appends without writing them.
+        // A deliberate bug, which tests switch on to prove that they detect it, acknowledges some
+        // appends without writing them.
         let dropped = planted::is(Planted::FollowerAcksDroppedAppend) && number.is_multiple_of(16);
         let op = if dropped { LogOp::Nothing } else { LogOp::Append(rows) };
-        self.writer.enqueue(queue, op, true, Some(done));
+        let needs_sync = true;
+        self.writer.enqueue(queue, op, needs_sync, Some(done));
     }
 
     /// Returns the existing entries in `range`, in order.
@@ -244,7 +251,8 @@ impl<E: LogEntry> Log<E> {
         self.writer.lock().tail.first_cached_index().is_some_and(|first| first <= index)
     }
 
-    /// Does the work of [`Log::read`], except for recording a failure in the store's health.
+    /// Reads the entries in `range` from disk and from the cache, up to about `bytes_max` bytes.
+    /// Unlike [`Log::read`], does not record a failure in the store's health.
     fn read_checked(
         &self,
         range: impl RangeBounds<u64>,
@@ -307,6 +315,7 @@ impl<E: LogEntry> Log<E> {
             return (0, 0, Vec::new());
         }
 
+        // `skipped` counts the cached entries that come before the range.
         let first = tail.first_cached_index().unwrap_or(end);
         let split = first.clamp(start, end);
         let skipped = cast::saturating::<usize>(split - first.min(split));
@@ -338,7 +347,7 @@ impl<E: LogEntry> Log<E> {
         truncations: u64,
         collected: &mut CollectedEntries<E>,
     ) -> Result<(), StoreError> {
-        let span = KeyRange::between(log_key(start), log_key(end));
+        let key_range = KeyRange::between(log_key(start), log_key(end));
         let mut next = start;
         let mut failure = None;
         let mut is_full = false;
@@ -351,7 +360,9 @@ impl<E: LogEntry> Log<E> {
                 || queue.tail.purged.as_ref().is_some_and(|purged| purged.index >= index)
         };
 
-        self.writer.kv().visit(Table::Log, &span, Direction::Forward, &mut |key, row| {
+        // In the visitor, `read` is the next entry with its encoded length, or `None` if that entry
+        // was removed concurrently.
+        self.writer.kv().visit(Table::Log, &key_range, Direction::Forward, &mut |key, row| {
             let read = log_index(key).and_then(|index| {
                 if index != next {
                     return if was_removed(next) {
@@ -432,8 +443,8 @@ impl<E: LogEntry> Log<E> {
 
     /// Stores the encoded Raft vote, and calls `done` when it is durable.
     ///
-    /// `done` receives an error if the vote is longer than 1024 bytes, because it would not fit
-    /// into the log's durable mark.
+    /// `done` receives an error if the vote is longer than 1024 bytes, because its copy would not
+    /// fit into the file that records how far the log was synced (the durable mark).
     pub fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) {
         if vote.len() > mark::VALUE_BYTES_MAX {
             let cause = format!("a vote of {} bytes, more than the durable mark takes", vote.len());
@@ -470,8 +481,8 @@ impl<E: LogEntry> Log<E> {
         self.writer.kv().pressure()
     }
 
-    /// Returns the number of group syncs so far. Comparing it with the number of appends shows how
-    /// well appends are being batched.
+    /// Returns the number of disk syncs so far. One sync covers all queued writes, so comparing
+    /// this with the number of appends shows how well they are being batched.
     pub fn syncs(&self) -> u64 {
         self.writer.lock().syncs
     }
@@ -525,7 +536,7 @@ impl<E> CollectedEntries<E> {
 
 impl<E: LogEntry> Tail<E> {
     /// Loads the in-memory part of the log from disk. Also returns a summary of the log, for
-    /// comparison with the durable mark.
+    /// comparison with the file that records how far the log was synced (the durable mark).
     ///
     /// Fails with [`StoreError::Corrupt`] if any entry has a bad checksum, cannot be decoded or is
     /// missing. Also fails on an I/O error or if a newer build wrote the log.
@@ -571,8 +582,10 @@ impl<E: LogEntry> Tail<E> {
             match checked {
                 Ok(entry) => {
                     log_summary.last = Some((entry.index(), frame::stored_checksum(row)));
-                    tail.push(entry, row.len(), 0);
-                    tail.evict(0);
+                    // Loaded entries are already on disk, so they wait for no queued write.
+                    let write_number = 0;
+                    tail.push(entry, row.len(), write_number);
+                    tail.evict(write_number);
                     ControlFlow::Continue(())
                 }
                 Err(error) => {

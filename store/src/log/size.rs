@@ -42,7 +42,7 @@ impl SizeTracker {
         }
     }
 
-    /// Discounts the entries with index `from` and higher.
+    /// Subtracts the log entries with index `from` and higher from the tracked size.
     pub(super) fn truncate(&mut self, from: u64) {
         let mut removed_sample = false;
         while self.samples.pop_back_if(|(index, _)| *index >= from).is_some() {
@@ -53,7 +53,8 @@ impl SizeTracker {
         }
     }
 
-    /// Discounts the entries up to and including `upto`. `is_empty` means that no entry is left.
+    /// Subtracts the log entries up to and including index `upto` from the tracked size. `is_empty`
+    /// means that no entry is left.
     pub(super) fn purge(&mut self, upto: u64, is_empty: bool) {
         while let Some((_, sum)) = self.samples.pop_front_if(|(index, _)| *index <= upto) {
             self.purged = sum;
@@ -71,7 +72,7 @@ impl SizeTracker {
 
     /// Returns the approximate size of the entries after `index`, in bytes.
     fn bytes_after(&self, index: u64) -> u64 {
-        let before = self.samples.partition_point(|(mark, _)| *mark <= index);
+        let before = self.samples.partition_point(|(sample_index, _)| *sample_index <= index);
         let sum = before
             .checked_sub(1)
             .and_then(|last| self.samples.get(last))
@@ -160,7 +161,7 @@ mod tests {
         assert_eq!(
             sizes.bytes_after(22),
             5 * STEP_BYTES,
-            "the step that it stands in counts whole"
+            "a sampling step that is partly after the index counts in full"
         );
         assert_eq!(sizes.bytes_after(40), 0);
         assert_eq!(sizes.purge_index_to_retain(2 * STEP_BYTES), 32);
@@ -182,6 +183,6 @@ mod tests {
         sizes.purge(4 * 64, false);
         assert!(sizes.take_reclaim() && !sizes.take_reclaim());
         sizes.purge(4 * 99, false);
-        assert!(!sizes.take_reclaim(), "35 MiB since");
+        assert!(!sizes.take_reclaim(), "only 35 MiB were purged since the last compaction");
     }
 }

@@ -24,19 +24,20 @@ use std::time::Duration;
 /// normal shutdown takes a second or two.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number of group writes after which the durable mark is synced even though the log is not
-/// idle. Syncing the mark costs as much as syncing a group of log writes.
+/// The number of log syncs after which the durable mark (the file that records how far the log was
+/// synced) is synced too, even though the log is not idle. Syncing the mark costs as much as
+/// syncing the log.
 const UNSYNCED_MARKS_MAX: u32 = 16;
 
-/// The idle time of the log after which the durable mark is synced. This is longer than the gaps
-/// between the log entries of one job.
+/// The idle time of the log after which the durable mark (the file that records how far the log was
+/// synced) is synced. This is longer than the gaps between the log entries of one job.
 const MARK_SYNC_AFTER: Duration = Duration::from_millis(5);
 
 /// The name of the `LogMeta` row that holds the Raft vote.
 pub(super) const VOTE: &str = "vote";
 /// The name of the `LogMeta` row that holds the committed position.
 pub(super) const COMMITTED: &str = "committed";
-/// The name of the `LogMeta` row that holds the generation, which counts the log's synced groups.
+/// The name of the `LogMeta` row that holds the generation, which counts the log's synced writes.
 pub(super) const GENERATION: &str = "generation";
 /// The name of the `LogMeta` row that holds the last purged position.
 pub(super) const PURGED: &str = "purged";
@@ -78,7 +79,7 @@ impl QueuedOp {
 /// The log's mutable state, which callers and the writer thread share under one lock.
 pub(super) struct Queue<E> {
     pub(super) tail: Tail<E>,
-    /// The number of group syncs so far.
+    /// The number of times that the log has been synced to disk so far.
     pub(super) syncs: u64,
     waiting: Vec<QueuedOp>,
     /// The sequence number of the most recently queued operation.
@@ -108,8 +109,8 @@ struct WriterState<E> {
     kv: Arc<dyn Kv>,
     dir: PathBuf,
     health: StoreHealth,
-    /// The summary of the log that goes into the durable mark after the next sync. The thread that
-    /// writes a group holds this lock meanwhile.
+    /// The summary of the log that is copied to the durable mark file after the next sync, so that
+    /// lost writes can be detected. This lock is held while operations are being written.
     log_summary: Mutex<MarkRow>,
     mark: Mutex<Mark>,
     queue: Mutex<Queue<E>>,
@@ -125,8 +126,8 @@ pub(super) struct Writer<E: LogEntry> {
 impl<E: LogEntry> Writer<E> {
     /// Creates the writer, and spawns its thread if `flush` is [`FlushBy::Thread`].
     ///
-    /// `mark_and_summary` is the open durable mark together with a summary of the log's current
-    /// content.
+    /// `tail` is the in-memory part of the log. `mark_and_summary` is the open file that records
+    /// how far the log was synced, together with a summary of the log's current content.
     ///
     /// Fails if the thread cannot be spawned.
     pub(super) fn start(
@@ -148,7 +149,7 @@ impl<E: LogEntry> Writer<E> {
             broken: false,
         };
 
-        let shared = Arc::new(WriterState {
+        let writer_state = Arc::new(WriterState {
             kv,
             dir: dir.into(),
             health: health.clone(),
@@ -162,13 +163,13 @@ impl<E: LogEntry> Writer<E> {
             match flush {
                 FlushBy::Caller => None,
                 FlushBy::Thread => {
-                    let shared = shared.clone();
+                    let writer_state = writer_state.clone();
                     let spawned =
                         std::thread::Builder::new().name("log-writer".into()).spawn(move || {
                             // Every Raft commit waits for this thread on a majority of masters.
                             raise_priority();
-                            if let Err(error) = shared.run() {
-                                shared.shut_down_after_failure(&error);
+                            if let Err(error) = writer_state.run() {
+                                writer_state.shut_down_after_failure(&error);
                             }
                         });
 
@@ -178,7 +179,7 @@ impl<E: LogEntry> Writer<E> {
                 }
             };
 
-        Ok(Arc::new(Self { shared, thread }))
+        Ok(Arc::new(Self { shared: writer_state, thread }))
     }
 
     pub(super) fn kv(&self) -> &dyn Kv {
@@ -195,9 +196,9 @@ impl<E: LogEntry> Writer<E> {
 
     /// Queues `op` for writing, or writes it immediately if there is no writer thread.
     ///
-    /// The caller must already have applied `op` to the in-memory tail, under the lock that it
-    /// passes as `queue`. With `needs_sync`, the write is synced before `done` is called. If the
-    /// log has failed, `done` receives an error immediately.
+    /// The caller must already have applied `op` to the in-memory part of the log, under the lock
+    /// that it passes as `queue`. With `needs_sync`, the write is synced before `done` is called.
+    /// If the log has failed, `done` receives an error immediately.
     pub(super) fn enqueue(
         &self,
         mut queue: MutexGuard<'_, Queue<E>>,
@@ -316,8 +317,8 @@ impl<E: LogEntry> WriterState<E> {
         }
     }
 
-    /// Writes a group of operations as one batch, runs their callbacks in order, and then updates
-    /// the durable mark.
+    /// Writes a group of queued operations as one write batch, runs their callbacks in order, and
+    /// then updates the durable mark, the file that records how far the log was synced.
     ///
     /// If the write fails, every callback gets the error and the log is marked as broken.
     fn write_group(&self, group: Vec<QueuedOp>) -> Result<(), StoreError> {
@@ -360,8 +361,9 @@ impl<E: LogEntry> WriterState<E> {
         })
     }
 
-    /// Runs `change`, which writes or syncs the durable mark. If it fails, the log is marked as
-    /// broken too, because both are on the same disk.
+    /// Runs `change`, which writes or syncs the durable mark, the file that records how far the log
+    /// was synced. If that fails, the log is flagged as broken too, because both are on the same
+    /// disk.
     fn with_mark(
         &self,
         change: impl FnOnce(&mut Mark) -> Result<(), StoreError>,
@@ -382,12 +384,13 @@ impl<E: LogEntry> WriterState<E> {
 
     /// Writes `ops` to the storage engine as one batch, and syncs it if `needs_sync` is set.
     ///
-    /// Returns the row that the caller must write to the durable mark, or `None` if nothing was
-    /// synced.
+    /// Returns the summary of the synced log, which the caller must write to the durable mark file,
+    /// or `None` if nothing was synced.
     fn write_ops(&self, ops: Vec<LogOp>, needs_sync: bool) -> Result<Option<MarkRow>, StoreError> {
         let mut log_summary = self.log_summary.lock();
 
-        // A planted bug, for testing the checkers, syncs before the write instead of after it.
+        // A deliberate bug, which tests switch on to prove that they detect it, syncs before the
+        // write instead of after it.
         let early_sync_row = (needs_sync && planted::is(Planted::AcknowledgeBeforeFsync))
             .then(|| log_summary.clone());
         if early_sync_row.is_some() {
@@ -409,6 +412,7 @@ impl<E: LogEntry> WriterState<E> {
             batch.put(Table::LogMeta, meta_key(GENERATION), generation);
         }
 
+        // Write the batch. Tests can inject an error or a crash at each `fault_point!`.
         fault_point!("log.append.before", cause => {
             return Err(StoreError::Engine { doing: "writing", path: self.dir.clone(), cause });
         });
@@ -436,7 +440,8 @@ impl<E: LogEntry> WriterState<E> {
     }
 }
 
-/// The source of the last entry's index and checksum, after a group of log operations.
+/// Where to find the index and checksum of the log's last entry, after some log operations have
+/// been written.
 enum LastEntry {
     /// The log's summary already has the correct last entry.
     Known,
@@ -446,7 +451,7 @@ enum LastEntry {
 }
 
 impl LastEntry {
-    /// Updates `log_summary`, the log's summary for the durable mark, to reflect `op`. Updates
+    /// Updates `log_summary` (the log's last entry, vote and positions) to reflect `op`. Updates
     /// `self` to show whether the summary's last entry is still known.
     fn track(&mut self, log_summary: &mut MarkRow, op: &LogOp) {
         match op {
@@ -465,6 +470,9 @@ impl LastEntry {
                 // A truncation beyond the last entry changes nothing.
                 if last.is_some_and(|last| last >= *from) {
                     log_summary.last = None;
+
+                    // The new last entry is the one before `from`, and its checksum must be read
+                    // from disk. If `from` is 0, the log is known to be empty.
                     *self = from.checked_sub(1).map_or(Self::Known, Self::TruncatedTo);
                 }
             }
@@ -487,7 +495,7 @@ fn meta_key(name: &str) -> Key {
     table::key(&[name.as_bytes()])
 }
 
-/// Decodes the row that holds the log's generation, which counts its synced groups.
+/// Decodes the row that holds the log's generation, which counts its synced writes.
 ///
 /// Fails with [`StoreError::Corrupt`] if the row is not 8 bytes long.
 pub(crate) fn parse_generation(row: &[u8]) -> Result<u64, StoreError> {

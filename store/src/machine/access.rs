@@ -34,7 +34,8 @@ pub(crate) const TTL_MS_MAX: u64 = 366 * 24 * 3600 * 1000;
 /// The maximum time for which a signed-out web UI session is remembered as signed out.
 const SIGN_OUT_RETENTION_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// The minimum lifetime of a token, in milliseconds. Logical time can be off by up to a second.
+/// The minimum lifetime of an API token, in milliseconds. A shorter one would be meaningless,
+/// because the cluster's replicated clock can be off by up to a second.
 const TTL_MS_MIN: u64 = 1000;
 
 /// Applies a command that creates or revokes an API token, or signs a web UI session out.
@@ -60,6 +61,7 @@ pub(super) fn apply(
                 expires,
             };
 
+            // Store the token, schedule its expiry, and add it to the in-memory index.
             access::put(&mut tx.overlay, *id, &row);
             timeline::put(&mut tx.overlay, TimerKind::ApiToken, expires, &id.0);
             tx.index.access.insert(*id, row);
@@ -96,7 +98,7 @@ pub(super) fn apply(
                 return Err(CommandError::Invalid(format!("no session lasts until {until}")).into());
             }
 
-            // The session counts as signed out for as long as this timeline row exists.
+            // The session counts as signed out for as long as this timer row exists.
             timeline::put(&mut tx.overlay, TimerKind::Session, *until, session);
             Ok(Reply::Done)
         }
@@ -149,7 +151,7 @@ fn delete_token(tx: &mut Transaction<'_>, id: TokenId) {
     timeline::delete(&mut tx.overlay, TimerKind::ApiToken, row.expires, &id.0);
 }
 
-/// Deletes an expired API token. `subject` is the token's id, as stored in the timeline.
+/// Deletes an API token whose expiry timer has fired. `subject` is the encoded token id.
 ///
 /// Fails if `subject` is malformed.
 pub(super) fn expire(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
@@ -165,7 +167,7 @@ pub(super) fn delete_all_tokens(tx: &mut Transaction<'_>) {
     }
 }
 
-/// Checks whether `actor` may run `command` at `time`.
+/// Checks whether `actor`, the user or API token behind a request, may run `command` at `time`.
 ///
 /// For a job, every function that the job calls is checked against every targeted minion. An actor
 /// that may run a job may also pause or kill it.
@@ -184,7 +186,9 @@ pub(crate) fn authorize(
         Err(refused) => return Ok(Err(refused)),
     };
 
-    // Checks the job's own call and each nested call against all minions that the job names.
+    // Checks the job's own call and each nested call against all minions that the job names. These
+    // are the `ordinals`, which are the numbers of known minions, and the listed ids that matched
+    // no minion.
     let may_run = |job: &Job, ordinals: &RoaringBitmap| {
         let names = || {
             ordinals
@@ -199,12 +203,12 @@ pub(crate) fn authorize(
             .try_for_each(|call| granted.may_run(&actor.name, call, names()))
     };
 
-    let admin = || granted.require(&actor.name, Role::Admin);
+    let require_admin = || granted.require(&actor.name, Role::Admin);
     let verdict = match command {
         Command::Job(JobCommand::Open { job } | JobCommand::OpenBatch { job, .. }) => {
             match job.decode_unverified() {
                 // Opening the job will reject it, because it cannot be decoded.
-                Err(_) => admin(),
+                Err(_) => require_admin(),
                 // A job that kills another job needs the permission to run that other job.
                 Ok(job) => match job_killed_by(read, &job)? {
                     Some(killed_job) => {
@@ -216,7 +220,7 @@ pub(crate) fn authorize(
         }
         Command::Job(JobCommand::Pause { jid, .. } | JobCommand::End { jid, .. }) => {
             match load_job(read, *jid)? {
-                Some((job, expected)) => may_run(&job, &expected),
+                Some((job, targets)) => may_run(&job, &targets),
                 // Applying the command will report that the job does not exist.
                 None => granted.require(&actor.name, Role::Operator),
             }
@@ -233,7 +237,7 @@ pub(crate) fn authorize(
         | Command::Level { .. }
         | Command::Secret(_)
         | Command::Pillar(_)
-        | Command::Access(_) => admin(),
+        | Command::Access(_) => require_admin(),
         Command::Files(command) => super::files::authorize(&granted, &actor.name, command),
         // A master uses this command to report what an actor did or attempted. That is recorded
         // regardless of the actor's role.
@@ -276,7 +280,8 @@ fn job_killed_by(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError>
     })
 }
 
-/// Returns the stored job `jid` and the ordinals of its targeted minions, if the job exists.
+/// Returns the stored job `jid` and the ordinals (numeric ids) of its targeted minions, if the job
+/// exists.
 fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
     let job = peek(jid, &row.job)?;

@@ -26,8 +26,8 @@ use saltern_wire::job::Job;
 use saltern_wire::master::{self, MasterList, MasterRecord};
 use std::time::Duration;
 
-/// The maximum number of audit entries that one tick deletes. That takes a fraction of a
-/// millisecond.
+/// The maximum number of expired audit entries that one periodic `Tick` command deletes. That takes
+/// a fraction of a millisecond.
 const DELETIONS_PER_TICK_MAX: u64 = 512;
 
 /// The maximum number of minion keys that an audit entry lists by name. If there are more, the
@@ -63,8 +63,8 @@ pub(super) fn record_proposal(
 /// Returns whether `command` is routine: masters propose it on their own, and it neither grants a
 /// permission nor starts a job.
 ///
-/// Every other command is audited even without an actor, because a hostile master would simply
-/// leave the actor out.
+/// Every other command is audited even if it names no requesting user or token, because a hostile
+/// master would simply leave that out.
 fn is_routine(command: &Command) -> bool {
     match command {
         Command::Tick
@@ -107,8 +107,8 @@ fn append(
 ) -> Result<(), StoreError> {
     let mut head = tx.index.audit;
 
-    // For a token, record the role stored in the tables. Without a token, a master vouches for the
-    // role that the proposal states.
+    // For a token, record the role stored in the tables, or `Viewer` if the token is gone. Without
+    // a token, a master vouches for the role that the proposal states.
     let role = actor.token.map_or(actor.role, |id| {
         tx.index.access.get(&id).map_or(Role::Viewer, |row| row.grant.role)
     });
@@ -134,7 +134,7 @@ fn append(
 }
 
 /// Deletes the oldest audit entries that have outlived `audit_keep_seconds`, up to
-/// [`DELETIONS_PER_TICK_MAX`] of them. Ticks call this.
+/// [`DELETIONS_PER_TICK_MAX`] of them. The periodic `Tick` command calls this.
 ///
 /// Fails if an entry is missing or cannot be read.
 pub(super) fn delete_expired(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -203,6 +203,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             ("cluster.join-token", format!("{uses} uses, {} s", ttl_ms / 1000))
         }
         Command::Master(MasterCommand::Join { name, .. }) => ("cluster.join", name.clone()),
+        // `Plan` proposes the next master list, and `MasterList` installs it once it is signed.
         Command::Master(MasterCommand::Plan { master_list }) => {
             ("cluster.members", describe_members(master_list))
         }
@@ -221,12 +222,17 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             ("config.set", format!("{name} = {value}"))
         }
         Command::Level { level } => ("level.raise", level.to_string()),
+        // `Want`, `Draw` and `Rotate` request, announce and activate a new version (epoch) of the
+        // secret that all masters share.
         Command::Secret(SecretCommand::Want { epoch }) => {
             ("secret.rotate", format!("the one after {epoch}"))
         }
         Command::Secret(SecretCommand::Draw(drawn)) => {
             ("secret.draw", format!("{}, signed by master {}", drawn.epoch, drawn.drawer))
         }
+
+        // The CA's private key is split among the masters. `Accuse` reports a wrong part of it.
+        // `Share` starts a redistribution, and `Shared` completes one.
         Command::Secret(SecretCommand::Accuse(accusation)) => (
             "ca.wrong-part",
             format!(
@@ -253,6 +259,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         },
         Command::Access(AccessCommand::SignOut { .. }) => ("page.sign-out", String::new()),
         Command::Files(command) => super::files::describe(index, command),
+        // A note supplies its own action and target.
         Command::Audit(AuditCommand::Note { action, target, .. }) => {
             return (action.clone(), target.clone());
         }

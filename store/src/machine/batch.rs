@@ -42,28 +42,29 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// The maximum number of a job's minions that one command gives a slot, skips or marks as killed.
-/// Each of them costs two rows and a part of an effect.
+/// The maximum number of a job's minions that one command lets start, skips or marks as killed.
+/// Each of them costs two row writes and an item in a notification.
 const MINIONS_PER_STEP_MAX: usize = 4096;
 
-/// The gap between two log entries from which the log counts as having stalled. While a job is
-/// open, the leader normally proposes a tick every second.
+/// The minimum time between two log entries at which the log counts as having stalled. While a job
+/// is open, the leader normally proposes a `Tick` entry every second.
 const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// Restarts the timeout of every offered batch slot if the log has stalled since `before`, the time
+/// Gives minions more time to accept a batched job, if the log has stalled since `before`, the time
 /// of the previous command.
 ///
-/// Minions cannot claim their slots while there is no leader or no quorum, so they get the full
-/// time again. This writes one progress row per offered slot, once after an outage.
+/// A minion that is offered a slot in a batch must accept the job before a timeout. It cannot do so
+/// while there is no leader or no quorum, so each such timeout starts again. This writes one
+/// progress row per offered slot, once after an outage.
 pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before: LogicalTime) {
     let time = tx.time;
     if time.since(before) < STALL_THRESHOLD {
         return;
     }
 
-    for (jid, open) in &mut tx.index.open {
-        let Some(batch) = &mut open.batch else { continue };
-        let new_deadline = batch.slot_deadline(time, open.expires);
+    for (jid, open_job) in &mut tx.index.open {
+        let Some(batch) = &mut open_job.batch else { continue };
+        let new_deadline = batch.slot_deadline(time, open_job.expires);
         for (ordinal, deadline) in &mut batch.slot_deadlines {
             let subject = table::slot_subject(*jid, Ordinal(*ordinal));
             timeline::delete(&mut tx.overlay, TimerKind::SlotTimeout, *deadline, &subject);
@@ -77,8 +78,8 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
 
 /// Checks a batch policy against the limits.
 ///
-/// Fails with `Invalid` if the batch size, the wait between minions or the slot timeout is out of
-/// range.
+/// Fails with `Invalid` if the batch size, the wait between minions or a minion's time for
+/// accepting the job is out of range.
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
@@ -102,15 +103,15 @@ pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
 }
 
 /// Advances an open job by one step. Offers free batch slots to queued minions or, if the job was
-/// ended early, settles the minions that will never start it.
+/// ended early, stops waiting for the minions that will never start it.
 ///
 /// Does nothing if the job already has work deferred to the next tick.
 ///
 /// Fails only on a storage error.
 pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
-    let Some(open) = tx.index.open.get(&jid) else { return Ok(()) };
-    match open.status.end_reason {
-        _ if open.deferred_at.is_some() => Ok(()),
+    let Some(open_job) = tx.index.open.get(&jid) else { return Ok(()) };
+    match open_job.status.end_reason {
+        _ if open_job.deferred_at.is_some() => Ok(()),
         Some(end_reason) => settle_unstarted_minions(tx, jid, end_reason),
         None => {
             offer_free_slots(tx, jid);
@@ -119,23 +120,23 @@ pub(super) fn advance(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreE
     }
 }
 
-/// Offers the free slots of a batch to the next queued minions. Does nothing if the job is not a
-/// batch, is paused or has expired.
+/// Offers a batched job to the next queued minions, as many as the batch size has free slots for.
+/// Does nothing if the job is not batched, is paused or has expired.
 fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
     let time = tx.time;
-    let Some(open) = tx.index.open.get_mut(&jid) else { return };
-    let expires = open.expires;
-    let running = open.running();
-    if open.status.paused || time >= expires {
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
+    let expires = open_job.expires;
+    let running = open_job.running();
+    if open_job.status.paused || time >= expires {
         return;
     }
-    let Some(batch) = &mut open.batch else { return };
+    let Some(batch) = &mut open_job.batch else { return };
 
     // A slot stays taken during its cooldown, after its minion has finished.
     let free_slots = batch.size.saturating_sub(running + batch.cooldowns.len() as u64);
     let free_slots = cast::saturating::<usize>(free_slots);
     let minions: RoaringBitmap =
-        open.queued.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
+        open_job.queued.iter().take(free_slots.min(MINIONS_PER_STEP_MAX)).collect();
     if minions.is_empty() {
         return;
     }
@@ -154,34 +155,35 @@ fn offer_free_slots(tx: &mut Transaction<'_>, jid: JobId) {
         table::put_progress(&mut tx.overlay, jid, Ordinal(ordinal), row);
     }
 
-    open.queued -= &minions;
-    open.waiting |= &minions;
+    open_job.queued -= &minions;
+    open_job.waiting |= &minions;
 
     // If the step limit left slots unused, the next tick offers them.
-    if free_slots > MINIONS_PER_STEP_MAX && !open.queued.is_empty() {
-        defer_to_next_tick(&mut tx.overlay, open, jid, time);
+    if free_slots > MINIONS_PER_STEP_MAX && !open_job.queued.is_empty() {
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
     }
 
     tx.effects.push(Effect::Released { jid, ordinals: minions });
 }
 
-/// Settles the minions that will never start a job that was ended early. After a failhard failure,
-/// queued minions are skipped. After a kill, queued and waiting minions are marked as killed.
+/// Stops waiting for the minions that will never start a job that was ended early. After a failhard
+/// failure, queued minions are skipped. After a kill, all minions that have not accepted the job
+/// are marked as killed.
 ///
-/// Any minions beyond [`MINIONS_PER_STEP_MAX`] are left for the next tick.
+/// Any minions beyond [`MINIONS_PER_STEP_MAX`] are left for the next `Tick` command.
 fn settle_unstarted_minions(
     tx: &mut Transaction<'_>,
     jid: JobId,
     end_reason: EndReason,
 ) -> Result<(), StoreError> {
     let time = tx.time;
-    let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return Ok(()) };
     let (minions, progress) = match end_reason {
-        EndReason::Failhard => (open.queued.clone(), Progress::Skipped),
-        EndReason::Killed => (&open.queued | &open.waiting, Progress::Killed),
+        EndReason::Failhard => (open_job.queued.clone(), Progress::Skipped),
+        EndReason::Killed => (&open_job.queued | &open_job.waiting, Progress::Killed),
     };
     if minions.len() > MINIONS_PER_STEP_MAX as u64 {
-        defer_to_next_tick(&mut tx.overlay, open, jid, time);
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
     }
 
     for ordinal in minions.iter().take(MINIONS_PER_STEP_MAX) {
@@ -190,22 +192,27 @@ fn settle_unstarted_minions(
     Ok(())
 }
 
-/// Schedules the job's remaining work for the next tick.
-fn defer_to_next_tick(overlay: &mut Overlay, open: &mut OpenJob, jid: JobId, time: LogicalTime) {
-    open.deferred_at = Some(time);
+/// Schedules the job's remaining work for the next periodic `Tick` command.
+fn defer_to_next_tick(
+    overlay: &mut Overlay,
+    open_job: &mut OpenJob,
+    jid: JobId,
+    time: LogicalTime,
+) {
+    open_job.deferred_at = Some(time);
     timeline::put(overlay, TimerKind::DeferredStep, time, &jid.to_bytes());
 }
 
-/// Cancels the timeout of a minion's batch slot, because the minion has accepted the job or is
-/// being settled.
+/// Cancels a minion's deadline for accepting a batched job, because the minion has accepted it or
+/// the job no longer waits for the minion.
 pub(super) fn cancel_slot_timeout(
     overlay: &mut Overlay,
-    open: &mut OpenJob,
+    open_job: &mut OpenJob,
     jid: JobId,
     ordinal: Ordinal,
 ) {
     if let Some(deadline) =
-        open.batch.as_mut().and_then(|batch| batch.slot_deadlines.remove(&ordinal.0))
+        open_job.batch.as_mut().and_then(|batch| batch.slot_deadlines.remove(&ordinal.0))
     {
         timeline::delete(
             overlay,
@@ -217,43 +224,49 @@ pub(super) fn cancel_slot_timeout(
 }
 
 /// Removes a minion from the job's queued, waiting and accepted sets, because the job no longer
-/// waits for it. If the minion had a batch slot and others are still queued, the slot's cooldown
-/// starts.
+/// waits for it. If the minion had a slot in a batch and others are still queued, the slot stays
+/// taken for Salt's `batch_wait`.
 pub(super) fn remove_minion(
     overlay: &mut Overlay,
-    open: &mut OpenJob,
+    open_job: &mut OpenJob,
     jid: JobId,
     ordinal: Ordinal,
     time: LogicalTime,
 ) {
-    let had_slot = open.waiting.remove(ordinal.0) | open.accepted.remove(ordinal.0);
-    open.queued.remove(ordinal.0);
-    cancel_slot_timeout(overlay, open, jid, ordinal);
+    let had_slot = open_job.waiting.remove(ordinal.0) | open_job.accepted.remove(ordinal.0);
+    open_job.queued.remove(ordinal.0);
+    cancel_slot_timeout(overlay, open_job, jid, ordinal);
 
     // A cooldown only matters if the minion had a slot that another minion is queued for.
-    if !had_slot || open.queued.is_empty() {
+    if !had_slot || open_job.queued.is_empty() {
         return;
     }
-    let Some(batch) = &mut open.batch else { return };
-    if batch.policy.wait_ms > 0 && open.status.end_reason.is_none() {
+    let Some(batch) = &mut open_job.batch else { return };
+    if batch.policy.wait_ms > 0 && open_job.status.end_reason.is_none() {
         let until = time.plus(Duration::from_millis(batch.policy.wait_ms));
         batch.cooldowns.insert(ordinal.0, until);
         timeline::put(overlay, TimerKind::SlotCooldown, until, &table::slot_subject(jid, ordinal));
     }
 }
 
-/// Deletes a finished job's timers: its deferred work, slot timeouts and slot cooldowns.
-pub(super) fn cancel_timers(overlay: &mut Overlay, open: &OpenJob, jid: JobId) {
-    if let Some(deferred_at) = open.deferred_at {
+/// Deletes a finished job's timers: for deferred work, for minions' deadlines to accept it, and for
+/// the waits between the minions of a batch.
+pub(super) fn cancel_timers(overlay: &mut Overlay, open_job: &OpenJob, jid: JobId) {
+    if let Some(deferred_at) = open_job.deferred_at {
         timeline::delete(overlay, TimerKind::DeferredStep, deferred_at, &jid.to_bytes());
     }
-    let Some(batch) = &open.batch else { return };
-    for (due, deadlines) in [
+    let Some(batch) = &open_job.batch else { return };
+    for (timer_kind, deadlines) in [
         (TimerKind::SlotTimeout, &batch.slot_deadlines),
         (TimerKind::SlotCooldown, &batch.cooldowns),
     ] {
         for (ordinal, time) in deadlines {
-            timeline::delete(overlay, due, *time, &table::slot_subject(jid, Ordinal(*ordinal)));
+            timeline::delete(
+                overlay,
+                timer_kind,
+                *time,
+                &table::slot_subject(jid, Ordinal(*ordinal)),
+            );
         }
     }
 }
@@ -261,34 +274,36 @@ pub(super) fn cancel_timers(overlay: &mut Overlay, open: &OpenJob, jid: JobId) {
 /// Handles a minion's failure. If the job is a batch with `failhard` and still has queued minions,
 /// it is marked as ended, so that those minions are skipped.
 pub(super) fn handle_minion_failure(tx: &mut Transaction<'_>, jid: JobId) {
-    let Some(open) = tx.index.open.get(&jid) else { return };
-    let failhard = open.batch.as_ref().is_some_and(|batch| batch.policy.failhard);
-    if failhard && open.status.end_reason.is_none() && !open.queued.is_empty() {
-        let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open.status };
+    let Some(open_job) = tx.index.open.get(&jid) else { return };
+    let failhard = open_job.batch.as_ref().is_some_and(|batch| batch.policy.failhard);
+    if failhard && open_job.status.end_reason.is_none() && !open_job.queued.is_empty() {
+        let status = JobStatus { end_reason: Some(EndReason::Failhard), ..open_job.status };
         set_status(tx, jid, status, None);
     }
 }
 
-/// Pauses a batch that is about to lose a minion with a confirmed slot.
+/// Pauses a batched job if the minion `ordinal`, which is about to become unreachable, was allowed
+/// to start it and so occupies one of the batch's slots.
 ///
 /// That minion may still be running the job, but will never return. Only an operator can find out,
 /// so the slot is not given to another minion until the operator resumes the batch.
 pub(super) fn pause_if_running(tx: &mut Transaction<'_>, jid: JobId, ordinal: Ordinal) {
-    let Some(open) = tx.index.open.get(&jid) else { return };
+    let Some(open_job) = tx.index.open.get(&jid) else { return };
 
-    let gives_out_slots =
-        !open.queued.is_empty() && !open.status.paused && open.status.end_reason.is_none();
-    if gives_out_slots && open.has_confirmed_slot(ordinal) {
-        let status = JobStatus { paused: true, ..open.status };
+    let gives_out_slots = !open_job.queued.is_empty()
+        && !open_job.status.paused
+        && open_job.status.end_reason.is_none();
+    if gives_out_slots && open_job.has_confirmed_slot(ordinal) {
+        let status = JobStatus { paused: true, ..open_job.status };
         set_status(tx, jid, status, None);
     }
 }
 
-/// Stores an open job's new status (paused or ended) and emits an effect for it. `by` names the
-/// user who changed it, if any.
+/// Stores an open job's new status (paused or ended) and notifies the rest of the master. `by`
+/// names the user who changed it, if any.
 fn set_status(tx: &mut Transaction<'_>, jid: JobId, status: JobStatus, by: Option<&str>) {
-    let Some(open) = tx.index.open.get_mut(&jid) else { return };
-    open.status = status;
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return };
+    open_job.status = status;
     table::put_status(&mut tx.overlay, jid, status);
     tx.effects.push(Effect::JobStatusChanged { jid, status, by: by.map(str::to_owned) });
 }
@@ -303,8 +318,8 @@ pub(super) fn set_paused(
     paused: bool,
     by: &str,
 ) -> Result<Reply, ApplyError> {
-    let open = require_open_job(tx, jid)?;
-    if open.batch.is_none() {
+    let open_job = require_open_job(tx, jid)?;
+    if open_job.batch.is_none() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} went to all of its minions at once, so there is nothing to hold back; \
              `saltern job kill {jid}` ends it"
@@ -312,15 +327,17 @@ pub(super) fn set_paused(
         .into());
     }
 
-    if open.status.end_reason.is_some() {
+    // The job is still open, but has been stopped, for example by a kill.
+    if open_job.status.end_reason.is_some() {
         return Err(CommandError::Conflict(format!(
             "the job {jid} goes to no further minion: it was ended"
         ))
         .into());
     }
 
-    let status = JobStatus { paused, ..open.status };
-    if status != open.status {
+    // Store a changed status, and let a resumed batch fill its free slots.
+    let status = JobStatus { paused, ..open_job.status };
+    if status != open_job.status {
         set_status(tx, jid, status, Some(by));
         advance(tx, jid)?;
     }
@@ -332,9 +349,9 @@ pub(super) fn set_paused(
 ///
 /// Fails with `NotFound` if the job does not exist, and with `Conflict` if it has finished.
 pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Reply, ApplyError> {
-    let open = require_open_job(tx, jid)?;
+    let open_job = require_open_job(tx, jid)?;
     let status = JobStatus { paused: false, end_reason: Some(EndReason::Killed) };
-    if status != open.status {
+    if status != open_job.status {
         set_status(tx, jid, status, Some(by));
         job::close_if_done(tx, jid)?;
     }
@@ -344,26 +361,29 @@ pub(super) fn kill(tx: &mut Transaction<'_>, jid: JobId, by: &str) -> Result<Rep
 /// Kills an open job because the token that started it was revoked. No further minion is offered
 /// the job.
 ///
-/// The remaining minions are settled by later ticks, because a token may have thousands of open
-/// jobs.
+/// Later `Tick` commands mark the remaining minions as killed, because a token may have thousands
+/// of open jobs. `by` names the user who revoked the token.
 pub(super) fn kill_for_revoked_token(tx: &mut Transaction<'_>, jid: JobId, by: &str) {
     let time = tx.time;
     set_status(tx, jid, JobStatus { paused: false, end_reason: Some(EndReason::Killed) }, Some(by));
-    if let Some(open) = tx.index.open.get_mut(&jid).filter(|open| open.deferred_at.is_none()) {
-        defer_to_next_tick(&mut tx.overlay, open, jid, time);
+    if let Some(open_job) =
+        tx.index.open.get_mut(&jid).filter(|open_job| open_job.deferred_at.is_none())
+    {
+        defer_to_next_tick(&mut tx.overlay, open_job, jid, time);
     }
 }
 
-/// Returns an upper bound, at least 1, on the number of minions that a job's deferred step will
-/// settle. `subject` is the jid, as stored in the timeline.
+/// Estimates the cost of the work on a job that was deferred to a `Tick` command. The result is an
+/// upper bound, at least 1, on the number of minions that the work affects. `subject` is the
+/// encoded jid.
 ///
 /// Fails if `subject` is malformed.
 pub(super) fn deferred_step_cost(
     tx: &Transaction<'_>,
     subject: &[u8],
 ) -> Result<usize, StoreError> {
-    let open = tx.index.open.get(&table::parse_jid(subject)?);
-    let left = open.map_or(0, |open| open.queued.len() + open.waiting.len());
+    let open_job = tx.index.open.get(&table::parse_jid(subject)?);
+    let left = open_job.map_or(0, |open_job| open_job.queued.len() + open_job.waiting.len());
     Ok(cast::saturating::<usize>(left).clamp(1, MINIONS_PER_STEP_MAX))
 }
 
@@ -392,10 +412,10 @@ fn require_open_job<'a>(
         .ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
 }
 
-/// Marks a minion as expired because it did not accept the job before its batch slot timed out.
+/// Marks a minion as expired because it did not accept a batched job in time.
 ///
-/// `subject` is the timeline's encoding of the jid and the minion. The call does nothing unless
-/// `deadline` is still the slot's deadline.
+/// `subject` encodes the jid and the minion. The call does nothing unless `deadline` is still that
+/// minion's deadline.
 ///
 /// Fails on a storage error or if `subject` is malformed.
 pub(super) fn expire_slot(
@@ -408,7 +428,7 @@ pub(super) fn expire_slot(
         .index
         .open
         .get(&jid)
-        .and_then(|open| open.batch.as_ref())
+        .and_then(|open_job| open_job.batch.as_ref())
         .and_then(|batch| batch.slot_deadlines.get(&ordinal.0));
     if current_deadline == Some(&deadline) {
         job::settle(tx, jid, ordinal, Progress::Expired)?;
@@ -417,8 +437,8 @@ pub(super) fn expire_slot(
     Ok(())
 }
 
-/// Frees a batch slot whose cooldown ended at `until`, and offers it to the next minion. `subject`
-/// is the timeline's encoding of the jid and the minion that had the slot.
+/// Frees a slot of a batched job whose `batch_wait` ended at `until`, and offers it to the next
+/// minion. `subject` encodes the jid and the minion that had the slot.
 ///
 /// Fails on a storage error or if `subject` is malformed.
 pub(super) fn end_cooldown(
@@ -427,7 +447,8 @@ pub(super) fn end_cooldown(
     subject: &[u8],
 ) -> Result<(), StoreError> {
     let (jid, ordinal) = table::parse_slot_subject(subject)?;
-    let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open| open.batch.as_mut()) else {
+    let Some(batch) = tx.index.open.get_mut(&jid).and_then(|open_job| open_job.batch.as_mut())
+    else {
         return Ok(());
     };
     if batch.cooldowns.get(&ordinal.0) == Some(&until) {
@@ -437,8 +458,8 @@ pub(super) fn end_cooldown(
     Ok(())
 }
 
-/// Continues the work on a job that an earlier command deferred to a tick. `subject` is the jid, as
-/// stored in the timeline.
+/// Continues the work on a job that an earlier command deferred to a periodic `Tick` command.
+/// `subject` is the encoded jid.
 ///
 /// Fails on a storage error or if `subject` is malformed.
 pub(super) fn run_deferred_step(
@@ -446,7 +467,7 @@ pub(super) fn run_deferred_step(
     subject: &[u8],
 ) -> Result<(), StoreError> {
     let jid = table::parse_jid(subject)?;
-    let Some(open) = tx.index.open.get_mut(&jid) else { return Ok(()) };
-    open.deferred_at = None;
+    let Some(open_job) = tx.index.open.get_mut(&jid) else { return Ok(()) };
+    open_job.deferred_at = None;
     job::close_if_done(tx, jid)
 }

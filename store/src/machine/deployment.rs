@@ -21,7 +21,10 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, Ordinal};
 
 /// Lets the newly opened deployment `newest` replace older deployments of the same scope, for each
-/// of its minions that has not accepted them yet. Does nothing if the job is not a deployment.
+/// of its minions that has not accepted them yet.
+///
+/// A deployment is a job that applies a revision of the state files and waits for offline minions.
+/// Its scope identifies what it applies. Does nothing if the job is not a deployment.
 ///
 /// Fails only on a storage error.
 pub(super) fn supersede(tx: &mut Transaction<'_>, newest: JobId) -> Result<(), StoreError> {
@@ -48,8 +51,8 @@ pub(super) fn supersede(tx: &mut Transaction<'_>, newest: JobId) -> Result<(), S
     Ok(())
 }
 
-/// Offers each minion its oldest pending deployment, if that is still queued. Writes one progress
-/// row for each such offer.
+/// Offers each minion its oldest unfinished deployment (a job that applies states and waits for
+/// offline minions), unless that was already offered. Writes one progress row for each offer.
 pub(super) fn offer_next_deployments(tx: &mut Transaction<'_>) {
     let mut deployments: Vec<_> =
         tx.index.open.iter_mut().filter(|(_, open)| open.scope.is_some()).collect();

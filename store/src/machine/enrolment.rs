@@ -21,11 +21,12 @@ use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::{MINION_ID_BYTES_MAX, NAME_BYTES_MAX};
 use std::time::Duration;
 
-/// The maximum number of enrolment secrets. The complete list must fit into one response.
+/// The maximum number of enrolment secrets, which get a minion's key accepted automatically. The
+/// complete list must fit into one response.
 const ENROLMENTS_MAX: usize = 10_000;
 
-/// Applies a command that adds, redeems or revokes an enrolment secret. Returns the minion key that
-/// was accepted as a result, if any.
+/// Applies a command that adds, redeems or revokes an enrolment secret, which gets a minion's key
+/// accepted automatically. Returns the minion key that was accepted as a result, if any.
 ///
 /// Fails if a new secret exceeds a limit, if a redeemed secret does not admit the minion, or if the
 /// secret to revoke does not exist.
@@ -95,12 +96,16 @@ pub(super) fn delete_all_enrolments(tx: &mut Transaction<'_>) -> Result<(), Stor
     Ok(())
 }
 
-/// Stores the enrolment secrets in `request`, replacing existing secrets with the same ids. Fails
-/// with `Invalid` if the request exceeds a limit.
+/// Stores the enrolment secrets in `request`, replacing existing secrets with the same ids. A
+/// minion that proves such a secret has its key accepted automatically. `keys` holds the secrets'
+/// public keys.
+///
+/// Fails with `Invalid` if the request exceeds a limit.
 fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Result<(), ApplyError> {
     let EnrolmentRequest { keys, grain, minions, uses, ttl_ms } = request;
 
-    // Each row is a description, a value and a maximum. The value must be from 1 to the maximum.
+    // Each row is a description, a value and a maximum. The value must be from 1 to the maximum. An
+    // absent option counts as 1, so that it passes.
     let bounds = [
         ("secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
         (
@@ -159,9 +164,10 @@ fn redeem(
         .filter(|record| record.state == KeyState::Pending)
         .map(|record| record.public_key);
 
-    let found = table::get(&tx.overlay, proof.id)?.zip(pending_key);
+    // Both the secret and a pending key must exist, and the proof must be valid for them.
+    let candidate = table::get(&tx.overlay, proof.id)?.zip(pending_key);
     let Some((enrolment, key)) =
-        found.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
+        candidate.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
     else {
         return Err(CommandError::Token(format!(
             "{minion} has no pending key that this secret lets in"

@@ -30,11 +30,11 @@ use std::collections::BTreeSet;
 /// The number of environments in each tree (files or pillar) that are reserved for admins to add.
 const ENVIRONMENTS_RESERVED: usize = 16;
 
-/// Applies a command that gives an environment a new revision, removes an environment, or drops
-/// revisions whose content was lost.
+/// Applies a command that gives a Salt environment a new revision (a git commit), removes an
+/// environment, or drops revisions whose content was lost.
 ///
-/// Fails if the environment has changed concurrently, if a limit is exceeded, or if the new
-/// revision's content may no longer be stored on its masters.
+/// Fails if the environment has changed concurrently, if a limit is exceeded, or if the masters
+/// that stored the new revision's content may have deleted it.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &FilesCommand,
@@ -53,6 +53,8 @@ pub(super) fn apply(
                     actor.filter(|actor| actor.role != Role::Admin).map(|actor| actor.name.clone());
             }
 
+            // The holders are the masters that have stored the commit. They keep it until
+            // `held_until`.
             check_holders(tx, advance.commit, holders, *held_until)?;
             let revision = FileRevision {
                 commit: advance.commit,
@@ -77,12 +79,14 @@ pub(super) fn apply(
         FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
     }
 
+    // Drop the old revisions that are no longer needed.
     prune(tx)?;
     Ok(Reply::Done)
 }
 
-/// Drops each revision that is neither among the newest of its environment nor used by an open job.
-/// Ticks call this too, because jobs finish over time.
+/// Drops each revision of the files or pillar that is neither among the newest of its environment
+/// nor used by an open job. The periodic `Tick` command calls this too, because jobs finish over
+/// time.
 ///
 /// Fails only on a storage error.
 pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -119,12 +123,13 @@ pub(super) fn prune(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the revisions that open jobs refer to. These must stay usable regardless of their age.
+/// Returns the revisions of files and pillar that open jobs refer to. These must stay usable
+/// regardless of their age.
 fn revisions_in_use(tx: &Transaction<'_>) -> Result<BTreeSet<ObjectId>, StoreError> {
     Ok(tx.index.open.values().flat_map(|open| &open.revisions).copied().collect())
 }
 
-/// Checks that all `revisions` are still usable.
+/// Checks that all `revisions` of files and pillar are still retained.
 ///
 /// Fails with `NotFound` for a revision that was pruned, because masters may have deleted its
 /// files.
@@ -163,7 +168,8 @@ pub(super) fn authorize(
             granted.may_push(actor_name, advance.tree, &advance.environment, advance.forced)
         }
         FilesCommand::Remove { tree, environment, .. } => {
-            granted.may_push(actor_name, *tree, environment, true)
+            let forced = true;
+            granted.may_push(actor_name, *tree, environment, forced)
         }
         FilesCommand::Forget { .. } => granted.require(actor_name, Role::Admin),
     }
@@ -183,8 +189,8 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
     }
 }
 
-/// Describes a push for the audit log. The text gives the old and new revision, and the old and new
-/// commit of the first source that changed.
+/// Describes a push for the audit log. The text gives the environment's old and new revision, and
+/// the old and new commit of the first of its sources (such as a git remote) that changed.
 fn describe_advance(index: &Index, advance: &Advance) -> String {
     let row = index.environments.get(&(advance.tree, advance.environment.clone()));
     let before = row.and_then(|row| {
@@ -248,8 +254,8 @@ fn require_unchanged(
     )))
 }
 
-/// Checks a new revision against the limits on the number of sources, the length of their names,
-/// and the number of environments.
+/// Checks a new revision of an environment against the limits on the number of its sources (such as
+/// git remotes), the length of their names, and the number of environments.
 fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     let Advance { tree, environment, sources, .. } = advance;
     let too_long = |source: &Source| {
@@ -278,7 +284,8 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Checks that `actor` may add another environment. Admins always may.
+/// Checks that `actor` may add the Salt environment that `advance` names to its tree (the files or
+/// the pillar). Admins always may.
 ///
 /// Fails with `Conflict` if only the environments reserved for admins are left, or if the actor's
 /// token has already added as many environments as are still free.
@@ -316,8 +323,8 @@ fn check_share(
 
 /// Checks that the masters in `holders` can still be relied on to store `commit`.
 ///
-/// A proposal can be delayed for any length of time. This fails if `held_until` has passed, because
-/// the holders may have deleted the commit since. It also fails if a holder has left the cluster.
+/// The holders promised to retain the commit until `held_until`, but a proposal can be delayed for
+/// any length of time. Fails if that time has passed, or if a holder has left the cluster.
 fn check_holders(
     tx: &Transaction<'_>,
     commit: ObjectId,
@@ -358,7 +365,7 @@ fn drop_lost_revisions(tx: &mut Transaction<'_>, lost: &[(TreeKind, ObjectId)]) 
     }
 }
 
-/// Stores an environment's row, and emits an effect with its current revision.
+/// Stores a Salt environment's row, and notifies the rest of the master of its current revision.
 fn store_and_announce(tx: &mut Transaction<'_>, row: EnvironmentRow) {
     let commit = row.current().map(|current| current.commit);
     tx.effects.push(Effect::Files { tree: row.tree, environment: row.name.clone(), commit });

@@ -18,11 +18,12 @@ use saltern_wire::job::Progress;
 use saltern_wire::master::MasterList;
 use saltern_wire::{ClusterId, JobId, MasterId, Ordinal};
 
-/// The number of master ids to skip when a new cluster is forced.
+/// The number of master ids to skip when a single master continues alone, after a restore or the
+/// loss of the others.
 ///
-/// The former masters may have assigned ids that this copy of the state does not contain. The
-/// number exceeds what a cluster uses in a lifetime of replacing masters. It is a multiple of the
-/// number of master slots in a jid.
+/// The former masters may have assigned ids that this copy of the replicated state does not
+/// contain. The number exceeds what a cluster uses in a lifetime of replacing masters. It is a
+/// multiple of the number of values that a jid has for identifying its master.
 const IDS_SKIPPED: u64 = 1000;
 
 /// Replaces all masters with the single master in `master_list`, and ends the work that depended on
@@ -31,8 +32,9 @@ const IDS_SKIPPED: u64 = 1000;
 /// `cluster` is the cluster id from now on. `ca` holds the CA to use from now on, but still has the
 /// former cluster id.
 ///
-/// Fails unless the list is signed by that CA, has a higher generation and has exactly one master.
-/// If the cluster id changes, the list must also name the former cluster as its predecessor.
+/// Fails unless the list is signed by that CA, has a higher generation number than the current list
+/// and has exactly one master. If the cluster id changes, the list must also name the former
+/// cluster as its predecessor.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     cluster: ClusterId,
@@ -89,6 +91,8 @@ pub(super) fn apply(
     };
 
     master::put(&mut tx.overlay, first_master.id, &row);
+
+    // Skip a range of ids, which a lost master may have assigned without this one knowing.
     let next_id =
         tx.index.next_master.max(first_master.id.0.saturating_add(1)).saturating_add(IDS_SKIPPED);
     masters::put_next_master(tx, next_id);

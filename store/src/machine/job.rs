@@ -59,7 +59,7 @@ pub(super) fn open(
         return Err(CommandError::Invalid(message).into());
     }
 
-    // Only a deployment has a scope.
+    // Only a deployment (a job that applies states and waits for offline minions) has a scope.
     let scope = deployment_scope(&decoded_job.invocation());
     if scope.is_some() && batch_policy.is_some() {
         let message = "a deployment takes no batch, whose places absent minions would keep: \
@@ -68,12 +68,12 @@ pub(super) fn open(
     }
 
     let jid = decoded_job.jid;
-    let mut expected = &decoded_job.targets & &tx.index.accepted;
+    let mut targets = &decoded_job.targets & &tx.index.accepted;
 
     // Normalize the bitmap, so that equal sets are stored as equal bytes. Replicas compare their
     // rows byte by byte.
-    expected.remove_run_compression();
-    if expected.is_empty() {
+    targets.remove_run_compression();
+    if targets.is_empty() {
         return Err(CommandError::NoTargets.into());
     }
 
@@ -100,7 +100,7 @@ pub(super) fn open(
         job: job.clone(),
         opened: tx.time,
         revision: tx.log_index,
-        expected,
+        expected: targets,
         batch_policy,
         token,
         scope,
@@ -119,7 +119,7 @@ pub(super) fn open(
     let empty_set = RoaringBitmap::new;
     let batch = batch_policy
         .map(|batch_policy| Box::new(BatchProgress::new(batch_policy, row.expected.len())));
-    let (waiting, held) = if row.queues_minions() {
+    let (waiting, queued) = if row.queues_minions() {
         (empty_set(), row.expected.clone())
     } else {
         (row.expected.clone(), empty_set())
@@ -130,7 +130,7 @@ pub(super) fn open(
         expires,
         revisions: OpenJob::revisions_of(&decoded_job),
         waiting,
-        queued: held,
+        queued,
         expected: row.expected,
         accepted: empty_set(),
         partial: empty_set(),
@@ -141,6 +141,7 @@ pub(super) fn open(
         scope: row.scope,
     };
 
+    // The transaction caches lookups of jobs that are not open, so remove any entry for this jid.
     tx.index.put_open(jid, open);
     tx.closed_jobs.remove(&jid);
     tx.effects.push(Effect::JobOpened { job: job.clone(), jid });
@@ -241,7 +242,7 @@ pub(super) fn accept(
 }
 
 /// Marks a minion as unreachable in every open job that waits for it. The minion cannot return any
-/// more, because its key or its journal of jobs is gone.
+/// more, because its key was rejected or deleted, or it has lost its local record of jobs.
 ///
 /// Fails only on a storage error.
 pub(super) fn mark_unreachable(
@@ -322,8 +323,9 @@ pub(super) fn put_result(
     Ok(())
 }
 
-/// Advances a job after a minion was settled, and closes the job if it waits for no more minions.
-/// Advancing offers the freed batch slot, or the minion's next deployment.
+/// Advances a job after it stopped waiting for a minion, and closes the job if it waits for no more
+/// minions. Advancing offers a batched job to the next minion, or offers the minion its next
+/// deployment.
 ///
 /// Fails only on a storage error.
 pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), StoreError> {
@@ -351,8 +353,8 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
     Ok(())
 }
 
-/// Returns the ordinals of the minions that a job targets, or `None` if the job is not in the
-/// tables.
+/// Returns the ordinals (numeric ids) of the minions that a job targets, or `None` if the job is
+/// not in the tables.
 ///
 /// Fails if the job's row cannot be read.
 pub(super) fn targeted_minions(
@@ -433,7 +435,7 @@ pub(super) fn involvement_of(
     Ok(involvement)
 }
 
-/// Returns the sorted ids of the minions with these `ordinals`.
+/// Returns the sorted Salt ids of the minions whose numbers are in `ordinals`.
 pub(super) fn minion_ids(tx: &Transaction<'_>, ordinals: &RoaringBitmap) -> Vec<MinionId> {
     let mut names: Vec<_> =
         ordinals.iter().filter_map(|number| tx.minion_id(Ordinal(number))).collect();

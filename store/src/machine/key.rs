@@ -28,7 +28,8 @@ use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::{MinionId, Ordinal};
 
-/// The name recorded as the decider of a key that the `auto_accept` setting accepted.
+/// The name under which a minion key's acceptance is recorded, in place of a user's name, if the
+/// `auto_accept` setting accepted it.
 const AUTO_ACCEPT: &str = "auto_accept";
 
 /// Applies a command on minion keys. The reply lists the keys that changed.
@@ -94,6 +95,7 @@ fn submit(
         None => {}
     }
 
+    // On both paths, `take_denied` removes an earlier denied record of this key, if there is one.
     if tx.index.settings.auto_accept {
         take_denied(tx, minion, &record.fingerprint())?;
         set_key_state(tx, &mut record, KeyState::Accepted, AUTO_ACCEPT)?;
@@ -181,7 +183,7 @@ fn mark_cloned(
 /// If the key was denied, it takes over the minion id, and the id's previous key becomes denied.
 /// Returns the accepted key, or `None` if there is no such key or nothing changed.
 ///
-/// Fails on a storage error or if no ordinal is left.
+/// Fails on a storage error or if the numbers for accepted minions have run out.
 pub(super) fn accept(
     tx: &mut Transaction<'_>,
     minion: &MinionId,
@@ -202,6 +204,8 @@ pub(super) fn accept(
     // The key is not the id's current key, so it can only be a denied one. The current key is then
     // denied in its place, and its minion's data is deleted.
     let Some(mut record) = take_denied(tx, minion, fingerprint)? else { return Ok(None) };
+
+    // An ordinal is the number under which an accepted minion's data is stored.
     if let Some(mut displaced) = existing {
         remove(tx, &displaced);
         let ordinal = displaced.ordinal.take();
@@ -270,7 +274,7 @@ fn delete(
     Ok(Some(record))
 }
 
-/// Deletes a pending key that has expired. `subject` is the minion id, as stored in the timeline.
+/// Deletes a pending minion key whose expiry timer has fired. `subject` is the encoded minion id.
 pub(super) fn expire_pending(tx: &mut Transaction<'_>, subject: &[u8]) {
     let minion = String::from_utf8_lossy(subject).parse::<MinionId>().ok();
     let existing = minion.and_then(|minion| tx.index.keys.get(&minion).cloned());
@@ -281,8 +285,8 @@ pub(super) fn expire_pending(tx: &mut Transaction<'_>, subject: &[u8]) {
     tx.effects.push(Effect::Key { record: Box::new(record), deleted: true });
 }
 
-/// Deletes a denied key that has expired. `subject` is the minion id and fingerprint, as stored in
-/// the timeline.
+/// Deletes a denied minion key whose expiry timer has fired. `subject` encodes the minion id and
+/// the key's fingerprint.
 ///
 /// Fails if the key's row cannot be read.
 pub(super) fn expire_denied(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<(), StoreError> {
@@ -292,8 +296,9 @@ pub(super) fn expire_denied(tx: &mut Transaction<'_>, subject: &[u8]) -> Result<
     Ok(())
 }
 
-/// Changes a key to `state` on behalf of `by`, stores it and emits an effect. A key that is
-/// accepted for the first time gets an ordinal.
+/// Changes a minion key to `state` on behalf of `by`, stores it and notifies the rest of the
+/// master. If the key is accepted for the first time, its minion gets an ordinal (a permanent
+/// number).
 fn set_key_state(
     tx: &mut Transaction<'_>,
     record: &mut KeyRecord,
@@ -323,7 +328,8 @@ fn set_key_state(
     Ok(())
 }
 
-/// Assigns the next unused ordinal to `minion`, permanently.
+/// Assigns the next unused ordinal, a number that identifies an accepted minion, to `minion`
+/// permanently.
 fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal, StoreError> {
     let ordinal = Ordinal(tx.index.next_ordinal);
 
@@ -338,8 +344,8 @@ fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal
     Ok(ordinal)
 }
 
-/// Stores a key that is not denied, in the table and in the index. Schedules its expiry if it is
-/// pending.
+/// Stores a minion key that is not denied, in the table and in the in-memory index. Schedules its
+/// expiry if it is pending.
 fn put(tx: &mut Transaction<'_>, record: &KeyRecord) {
     key::put(&mut tx.overlay, record);
     if record.state == KeyState::Pending {
@@ -353,7 +359,8 @@ fn put(tx: &mut Transaction<'_>, record: &KeyRecord) {
     tx.index.put_key(record.clone());
 }
 
-/// Removes a key that is not denied from the table and the index, along with its expiry timer.
+/// Removes a minion key that is not denied from the table and the in-memory index, along with its
+/// expiry timer.
 fn remove(tx: &mut Transaction<'_>, record: &KeyRecord) {
     key::delete(&mut tx.overlay, &record.minion);
     if record.state == KeyState::Pending {
@@ -367,14 +374,15 @@ fn remove(tx: &mut Transaction<'_>, record: &KeyRecord) {
     tx.index.remove_key(&record.minion);
 }
 
-/// Stores a denied key and schedules its expiry.
+/// Stores a denied minion key and schedules its expiry.
 fn put_denied(tx: &mut Transaction<'_>, record: &KeyRecord) {
     key::put_denied(&mut tx.overlay, record);
     let subject = key::denied_subject(&record.minion, &record.fingerprint());
     timeline::put(&mut tx.overlay, TimerKind::DeniedKey, record.submitted, &subject);
 }
 
-/// Removes a denied key and its expiry timer. Returns the key, or `None` if there is no such key.
+/// Removes a denied minion key and its expiry timer. Returns the key, or `None` if there is no such
+/// key.
 fn take_denied(
     tx: &mut Transaction<'_>,
     minion: &MinionId,
@@ -388,7 +396,10 @@ fn take_denied(
 }
 
 /// Deletes the grains, labels and mine data of a minion whose key was deleted or replaced. Open
-/// jobs stop waiting for the minion. Does nothing if the key never had an ordinal.
+/// jobs stop waiting for the minion.
+///
+/// `ordinal` is the minion's number. Does nothing if it is `None`, which means that the key was
+/// never accepted.
 fn delete_minion_data(
     tx: &mut Transaction<'_>,
     ordinal: Option<Ordinal>,

@@ -9,7 +9,8 @@ use crate::error::StoreError;
 use crate::feature_level::require_known;
 use crate::table::meta;
 
-/// Applies a command that raises the cluster's feature level to `level`.
+/// Applies a command that raises the cluster's feature level to `level`. The level determines which
+/// features all masters must support.
 ///
 /// Fails, and so stops this replica, if this build does not support `level`.
 pub(super) fn apply(tx: &mut Transaction<'_>, level: u32) -> Result<Reply, ApplyError> {
@@ -17,8 +18,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, level: u32) -> Result<Reply, Apply
     Ok(Reply::Done)
 }
 
-/// Raises the cluster's feature level to `level`, unless it is already that high. Bootstrapping a
-/// cluster calls this too.
+/// Raises the cluster's feature level, which determines the features that all masters must support,
+/// to `level` unless it is already that high. Bootstrapping a cluster calls this too.
 ///
 /// Fails if this build does not support `level`.
 pub(super) fn raise(tx: &mut Transaction<'_>, level: u32) -> Result<(), StoreError> {

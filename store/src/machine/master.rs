@@ -56,6 +56,8 @@ pub(super) fn apply(
             };
 
             bootstrap(tx, row, master_list)?;
+
+            // Set the feature level, which decides which commands and formats the cluster may use.
             super::level::raise(tx, *level)?;
             if **settings != tx.index.settings {
                 meta::put_settings(&mut tx.overlay, settings);
@@ -71,9 +73,13 @@ pub(super) fn apply(
         MasterCommand::Join { secret_hash, name, public_key } => {
             join(tx, secret_hash, name, *public_key)
         }
+
+        // `Plan` proposes the next master list, and `MasterList` installs it once it is signed.
         MasterCommand::Plan { master_list } => plan_master_list(tx, master_list),
         MasterCommand::MasterList { master_list } => replace_master_list(tx, master_list),
+        // A master that has lost its data replaces its former id, `gone`.
         MasterCommand::Rejoin { gone, name, public_key } => rejoin(tx, *gone, name, *public_key),
+        // Disaster recovery: a single master continues with the state, without the former masters.
         MasterCommand::ForceNewCluster {
             cluster,
             ca_certificate_pem,
@@ -255,6 +261,7 @@ fn join(
         return reply_to_repeated_join(tx, *id);
     }
 
+    // Check that the token exists and has not expired.
     let refuse = |cause: &str| {
         CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"))
     };
@@ -264,8 +271,9 @@ fn join(
         return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
     }
 
-    // A master that was just removed can still derive every join token. The pending rotation of the
-    // state secret invalidates all of them, so none is accepted in the meantime.
+    // A master that was just removed can still derive every join token from the secret that all
+    // masters share. The pending rotation of that secret invalidates all of them, so none is
+    // accepted in the meantime.
     let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse("the state secret is being changed, which ends every join token").into());
@@ -429,7 +437,8 @@ fn use_token(tx: &mut Transaction<'_>, secret_hash: &[u8; 32], token: JoinTokenR
     delete_join_token(tx, token.expires, secret_hash);
 }
 
-/// Deletes a join token and its expiry timer. Ticks also call this for expired tokens.
+/// Deletes a join token and its expiry timer, which is set for `expires`. The periodic `Tick`
+/// command also calls this for expired tokens.
 pub(super) fn delete_join_token(
     tx: &mut Transaction<'_>,
     expires: saltern_wire::LogicalTime,
@@ -507,7 +516,7 @@ fn require_same_identities(
 ) -> Result<(), CommandError> {
     for record in &next.masters {
         let id = record.id;
-        let before = current.master(record.id);
+        let current_record = current.master(record.id);
 
         // Each master must have the key and name with which it joined.
         if !rows.iter().any(|(known, row)| {
@@ -520,7 +529,8 @@ fn require_same_identities(
         }
 
         // A new address must not use the host names that masters reserve for each other.
-        let endpoints_changed = before.is_none_or(|before| before.endpoints != record.endpoints);
+        let endpoints_changed = current_record
+            .is_none_or(|current_record| current_record.endpoints != record.endpoints);
         if endpoints_changed && let Some(host) = record.endpoints.reserved_host() {
             let cause = format!(
                 "{host} ends in .saltern, which masters call each other by: \
@@ -530,7 +540,8 @@ fn require_same_identities(
         }
 
         // A serving master may neither change its address nor go back to joining.
-        let is_serving_now = before.is_some_and(|before| before.state != MasterState::Joining);
+        let is_serving_now = current_record
+            .is_some_and(|current_record| current_record.state != MasterState::Joining);
         if is_serving_now && (endpoints_changed || record.state == MasterState::Joining) {
             let cause = format!(
                 "the master {id} serves, and neither moves nor joins anew: remove it first"
@@ -567,23 +578,24 @@ fn replace_master_list(
     require_successor(&next, &current, &rows)?;
 
     // Delete the masters that the new list omits.
-    let has_replacement = |gone: MasterId| {
-        rows.iter().any(|(id, row)| row.replaces == Some(gone) && next.master(*id).is_some())
+    let has_replacement = |omitted: MasterId| {
+        rows.iter().any(|(id, row)| row.replaces == Some(omitted) && next.master(*id).is_some())
     };
     let mut any_removed = false;
-    for gone in current.masters.iter().filter(|master| next.master(master.id).is_none()) {
+    for omitted in current.masters.iter().filter(|master| next.master(master.id).is_none()) {
         // A master that rejoins under a new id does not count as removed, and may keep its secrets.
-        any_removed |= !has_replacement(gone.id);
-        master::delete(&mut tx.overlay, gone.id);
+        any_removed |= !has_replacement(omitted.id);
+        master::delete(&mut tx.overlay, omitted.id);
     }
 
-    // A removed master knows the state secret, so that secret must be rotated.
+    // A removed master knows the secret that all masters share, so that secret must be rotated.
     if any_removed {
         super::secret::request_rotation(tx)?;
         // Also delete unfinished joins. The removed master may have started one, in order to
         // complete it later and receive the new secret.
         for (id, row) in &rows {
-            let replaces_listed = row.replaces.is_some_and(|gone| next.master(gone).is_some());
+            let replaces_listed =
+                row.replaces.is_some_and(|omitted| next.master(omitted).is_some());
             if current.master(*id).is_none() && next.master(*id).is_none() && !replaces_listed {
                 master::delete(&mut tx.overlay, *id);
             }
@@ -621,7 +633,8 @@ pub(super) fn put_next_master(tx: &mut Transaction<'_>, next: u64) {
     meta::put_number(&mut tx.overlay, meta::NEXT_MASTER, next);
 }
 
-/// Stores `master_list` as the current list, clears any planned list, and emits an effect.
+/// Stores `master_list` as the current list, clears any list that is waiting to be signed, and
+/// notifies the rest of the master.
 pub(super) fn put_master_list(tx: &mut Transaction<'_>, master_list: &Signed<MasterList>) {
     meta::put_master_list(&mut tx.overlay, master_list);
     meta::put_plan(&mut tx.overlay, None);

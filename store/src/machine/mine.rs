@@ -12,11 +12,12 @@ use saltern_wire::mine::{MineReport, MineStamp};
 use saltern_wire::{MinionId, Ordinal};
 use std::collections::BTreeSet;
 
-/// The maximum number of mine functions per minion, including tombstones. Real mines have only a
-/// handful.
+/// The maximum number of mine functions per minion, including the markers left by deleted values.
+/// Real mines have only a handful.
 const FUNCTIONS_MAX: usize = 256;
 
-/// Applies a command that stores mine values or raises the stamps of unchanged values.
+/// Applies a command that stores Salt mine values, or raises the stamps (versions assigned by the
+/// minion) of unchanged values.
 ///
 /// Fails if a report comes from a minion that is not accepted, has an invalid function name, or
 /// exceeds a limit.
@@ -27,7 +28,8 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &MineCommand) -> Result<R
     }
 }
 
-/// Raises the stamps of mine values that minions have reported again unchanged.
+/// Raises the stamps (versions assigned by the minion) of mine values that minions have reported
+/// again unchanged.
 ///
 /// A value that was overwritten in the meantime is left alone. The proposing master notices that
 /// and reports the complete value instead.
@@ -44,7 +46,8 @@ fn affirm(tx: &mut Transaction<'_>, affirmed: &[MineAffirmation]) -> Result<Repl
     Ok(Reply::Done)
 }
 
-/// Stores a minion's mine values, skipping each one that is not newer than the stored value.
+/// Stores the mine values of the minion numbered `ordinal`. Each report has a stamp that orders it
+/// among that minion's reports, and is skipped unless it is newer than the stored value.
 ///
 /// Fails without storing anything if the minion is not accepted, a function name is invalid, a
 /// value is too large, or the minion would have too many functions.
@@ -83,6 +86,8 @@ fn report(
         }
 
         let row = mine::encode(report.stamp, report.value.as_ref());
+
+        // The row is a little larger than the value alone, so allow some bytes above the limit.
         let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
             return Err(CommandError::Limit(format!(
@@ -119,7 +124,8 @@ fn report(
     Ok(Reply::Done)
 }
 
-/// Returns the id of the minion `ordinal`. Fails with `NotFound` unless its key is accepted.
+/// Returns the id of the minion that has the number `ordinal`. Fails with `NotFound` unless its key
+/// is accepted.
 fn require_accepted_minion(
     tx: &Transaction<'_>,
     ordinal: Ordinal,

@@ -14,8 +14,8 @@ use crate::table::facts::{self, FactsRow};
 use saltern_wire::key::KeyState;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 
-/// Stores a minion's reported grains, version and incarnation. If the incarnation has changed, open
-/// jobs stop waiting for the minion.
+/// Stores a minion's reported grains, version and incarnation, a number that changes when the
+/// minion is reinstalled. If the incarnation has changed, open jobs stop waiting for the minion.
 ///
 /// Fails if the minion has no accepted key or its grains are too large.
 pub(super) fn apply(
@@ -23,6 +23,8 @@ pub(super) fn apply(
     command: &MinionCommand,
 ) -> Result<Reply, ApplyError> {
     let MinionCommand::Facts { minion, incarnation, version, facts } = command;
+
+    // An accepted key has the minion's number (its ordinal) and the time of its acceptance.
     let key_record =
         tx.index.keys.get(minion).filter(|key_record| key_record.state == KeyState::Accepted);
     let Some((ordinal, accepted_at)) =
@@ -79,7 +81,7 @@ pub(super) fn apply(
     facts::put(&mut tx.overlay, ordinal, &row);
     tx.effects.push(Effect::Facts { minion: minion.clone() });
 
-    // A reinstalled minion has lost its journal and cannot return from earlier jobs.
+    // A reinstalled minion has lost its local record of jobs and cannot return from earlier ones.
     if previous.is_some_and(|previous| previous.incarnation != *incarnation) {
         job::mark_unreachable(tx, ordinal)?;
     }

@@ -66,8 +66,9 @@ pub(crate) use tick::next_due;
 /// response. This is longer than any client retries.
 pub(crate) const REQUEST_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
-/// The working state for applying a run of log entries: the uncommitted row changes, the in-memory
-/// index, and the context and effects of the current command.
+/// The working state for applying a sequence of log entries: the unwritten row changes, the
+/// in-memory part of the replicated state, and the context and notifications of the current
+/// command.
 pub(crate) struct Transaction<'a> {
     /// The buffered row changes, layered over the stored tables.
     pub(crate) overlay: Overlay,
@@ -109,10 +110,11 @@ impl From<StoreError> for ApplyError {
 }
 
 impl<'a> Transaction<'a> {
-    /// Starts a transaction that buffers its row changes in `overlay` and updates `index` directly.
+    /// Starts a transaction that buffers its row changes in `overlay`. It updates `index`, the
+    /// in-memory part of the replicated state, directly.
     pub(crate) fn new(overlay: Overlay, index: &'a mut Index) -> Self {
         let time = index.time;
-        let closed = BTreeMap::new();
+        let closed_jobs = BTreeMap::new();
         Self {
             overlay,
             index,
@@ -121,18 +123,19 @@ impl<'a> Transaction<'a> {
             proposer: MasterId(0),
             effects: Vec::new(),
             freed: None,
-            closed_jobs: closed,
+            closed_jobs,
         }
     }
 
-    /// Returns the id of the minion with this ordinal, or `None` if the ordinal was never assigned.
+    /// Returns the id of the minion that has the number `ordinal`, or `None` if that number was
+    /// never assigned.
     fn minion_id(&self, ordinal: saltern_wire::Ordinal) -> Option<MinionId> {
         self.index.names.get(&ordinal).cloned()
     }
 }
 
 /// Applies the proposal at log index `log_index` and returns the response, which may be a
-/// rejection. The command's effects are left in `tx.effects`.
+/// rejection. The command's notifications for the rest of the master are left in `tx.effects`.
 ///
 /// Fails if this replica's tables cannot be read or are corrupt, or if the entry needs a newer
 /// build.
@@ -149,6 +152,8 @@ pub(crate) fn apply(
     tx.log_index = log_index;
     tx.effects.clear();
 
+    // Minions cannot claim batch slots while nothing is committed, so a long gap since the previous
+    // entry restarts the slots' timeouts.
     batch::restart_slot_timeouts_after_stall(tx, previous_time);
 
     // A retried request gets its stored response and is not executed again.
@@ -158,6 +163,7 @@ pub(crate) fn apply(
         return stored_response(tx, row);
     }
 
+    // A refusal is a regular response, the same on every replica. A storage error is local.
     let applied = match execute_command(tx, proposal) {
         Ok(reply) => Ok(reply),
         Err(ApplyError::Refused(refused)) => Err(refused),
@@ -172,8 +178,9 @@ pub(crate) fn apply(
     Ok(applied)
 }
 
-/// Writes the state machine's position: applied index, logical time, Raft position and chain hash.
-/// Call this once per transaction, after the last log entry.
+/// Writes how far the state machine has come: the applied log index, the logical time, the Raft
+/// position and the running hash that replicas compare. Call this once per transaction, after the
+/// last log entry.
 pub(crate) fn finish(tx: &mut Transaction<'_>) {
     meta::put_number(&mut tx.overlay, meta::APPLIED, tx.index.applied);
     meta::put_number(&mut tx.overlay, meta::TIME, tx.index.time.unix_micros());
@@ -183,10 +190,12 @@ pub(crate) fn finish(tx: &mut Transaction<'_>) {
     tx.index.chain.write(&mut tx.overlay);
 }
 
-/// Checks that the proposal's actor may run its command, and then runs the command.
+/// Checks that the user or token behind the proposal may run its command, and then runs the
+/// command.
 fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Reply, ApplyError> {
     let command = &proposal.command;
     if let Some(actor) = &proposal.actor {
+        // The first `?` passes on a storage error, and the second a denial.
         access::authorize(&tx.overlay, tx.index, tx.time, actor, command)??;
     }
 
@@ -203,6 +212,8 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
             batch::set_paused(tx, *jid, *paused, by)
         }
         Command::Job(JobCommand::End { jid, by }) => batch::kill(tx, *jid, by),
+        // `Accept` notes that minions have taken jobs, `Record` stores their returns, and `Deliver`
+        // does both in one entry.
         Command::Job(JobCommand::Accept { accepted }) => job::accept(tx, accepted),
         Command::Job(JobCommand::Record { returns }) => record::record(tx, returns),
         Command::Job(JobCommand::Deliver { accepted, returns }) => {
@@ -212,6 +223,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Mine(command) => mine::apply(tx, command),
         Command::Master(command) => master::apply(tx, command),
         Command::Settings(command) => settings::apply(tx, command),
+        // Raises the feature level, which decides which commands and formats the cluster may use.
         Command::Level { level } => level::apply(tx, *level),
         Command::Secret(command) => secret::apply(tx, command),
         Command::Access(command) => access::apply(tx, command, proposal.actor.as_ref()),

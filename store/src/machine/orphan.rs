@@ -22,7 +22,8 @@ use saltern_wire::{LogicalTime, Ordinal};
 /// retained. But a minion can also fabricate them, and they take disk space on every master.
 const ORPHANS_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
-/// Stores one part of a return whose job is not in the tables.
+/// Stores one part of an orphan, which is a return whose job is not in the tables. `ordinal` is the
+/// number of the minion that sent it.
 ///
 /// Returns `Untargeted` for an unknown minion. Otherwise returns `Orphan`, even if the part was
 /// dropped as a duplicate or because the minion has used up its share of the space.
@@ -37,6 +38,7 @@ pub(super) fn store_orphan(
         return Ok(ReturnVerdict::Untargeted);
     }
 
+    // `subject` is the part's row key. A part that is already stored is a duplicate.
     let subject = returns::piece_subject(part.jid, ordinal, &part.digest, part.part);
     if returns::piece_bytes(&tx.overlay, Table::Orphans, &subject)?.is_some() {
         return Ok(ReturnVerdict::Orphan);
@@ -68,6 +70,8 @@ pub(super) fn store_orphan(
             timeline::first(&tx.overlay, &tx.overlay.horizons, TimerKind::Orphan, 1)?.pop();
         let Some((time, oldest)) = oldest else { break };
         delete_orphan(tx, time, &oldest)?;
+
+        // No older timer remains, so later scans can start here.
         tx.overlay.horizons.set_lower_bound(TimerKind::Orphan, time);
     }
 
@@ -75,8 +79,9 @@ pub(super) fn store_orphan(
     Ok(ReturnVerdict::Orphan)
 }
 
-/// Deletes one stored part of an orphaned return, and updates the byte counts. `recorded` and
-/// `subject` identify the part in the timeline. Ticks also call this for expired orphans.
+/// Deletes one stored part of a return whose job is unknown, and updates the byte counts.
+/// `recorded` is the time when the part was stored, and `subject` is its row key without the shard
+/// prefix. The periodic `Tick` command also calls this for expired parts.
 ///
 /// Fails if the part cannot be read or `subject` is malformed.
 pub(super) fn delete_orphan(

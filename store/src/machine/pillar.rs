@@ -16,7 +16,7 @@ use saltern_wire::pillar::{LabelChange, SecretReaders, SecretRecord, check_label
 /// Applies a command that changes a minion's labels, or sets or deletes a pillar secret.
 ///
 /// Fails if the minion is not accepted, the secret does not exist, an argument is invalid, there
-/// are too many secrets, or the value was encrypted with an outdated key.
+/// are too many secrets, or the value was encrypted with an outdated encryption key.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &PillarCommand,
@@ -101,8 +101,8 @@ fn require_secret(tx: &Transaction<'_>, name: &str) -> Result<SealedSecret, Appl
 /// Builds the pillar secret `name` with a new encrypted `value`, without storing it. An existing
 /// secret keeps its readers.
 ///
-/// Fails if the name is invalid, the value was encrypted under an outdated state secret, or a new
-/// secret would exceed [`SECRETS_MAX`].
+/// Fails if the name is invalid, the value was encrypted under an outdated version of the secret
+/// that all masters share, or a new secret would exceed [`SECRETS_MAX`].
 fn with_value(
     tx: &Transaction<'_>,
     name: &str,

@@ -25,16 +25,16 @@ use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::value::check_return_depth;
 use saltern_wire::{JobId, Ordinal, Value};
 
-/// The maximum number of parts of conflicting returns that are stored per job and minion. This is
-/// enough to see how the returns differ. A limit is needed because a minion can fabricate any
-/// number of them.
+/// The maximum number of parts of conflicting returns (those that differ from the first return)
+/// that are stored per job and minion. This is enough to see how the returns differ. A limit is
+/// needed because a minion can fabricate any number of them.
 const CONFLICT_PIECES_MAX: usize = 4;
 /// The maximum number of parts of one return, regardless of the setting `return_bytes_max`. The
 /// numbers of all received parts must fit into one row.
 const PARTS_MAX: u16 = 4096;
 
-/// Records parts of returns, each with the ordinal of the minion that sent it. The reply has one
-/// verdict per part, in the same order.
+/// Records parts of job returns, each with the ordinal (numeric id) of the minion that sent it. The
+/// reply says for each part, in the same order, whether it was stored.
 ///
 /// Fails only on a storage error.
 pub(super) fn record(
@@ -48,8 +48,11 @@ pub(super) fn record(
     Ok(Reply::Recorded(verdicts))
 }
 
-/// Records one part of a return from the minion `ordinal`, and returns the verdict for that minion.
-/// A small return consists of a single part.
+/// Records one part of a job return from the minion numbered `ordinal`, and returns the
+/// acknowledgement for that minion. A small return consists of a single part.
+///
+/// The minion is `Outstanding` while the job waits for its return, and `Settled` afterwards. An
+/// orphan is a return whose job is unknown.
 fn record_part(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
@@ -59,7 +62,8 @@ fn record_part(
         Involvement::NoJob => return orphan::store_orphan(tx, ordinal, part),
         Involvement::Untargeted => return Ok(ReturnVerdict::Untargeted),
         Involvement::Outstanding => {
-            // Ignore a late refusal, which would free the batch slot of a running minion.
+            // Ignore a late refusal (a return that reports that the job was not run), which would
+            // free the batch slot of a running minion.
             let may_be_running =
                 tx.index.open.get(&part.jid).is_some_and(|open| open.has_confirmed_slot(ordinal));
             if may_be_running && is_refusal(part.parts, &part.body) {
@@ -142,6 +146,9 @@ fn decode_outcome(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
 
 /// Stores one part of a multi-part return, and records the return once all parts have arrived. A
 /// part of a different return discards the minion's earlier, incomplete one.
+///
+/// The assembly row lists the parts received so far. `set_partial` notes in memory whether the
+/// minion has such a row.
 fn assemble(
     tx: &mut Transaction<'_>,
     ordinal: Ordinal,
@@ -154,7 +161,7 @@ fn assemble(
         None
     };
 
-    // Continue the stored assembly if this part belongs to it. Otherwise start a new one.
+    // Continue the stored incomplete return if this part belongs to it. Otherwise start a new one.
     let mut row = match stored {
         Some(row) if row.digest == part.digest && row.parts == part.parts => row,
         other => {
@@ -221,8 +228,8 @@ fn record_complete_return(
         drop_assembly(tx, jid, ordinal)?;
     }
 
-    // If a return is already stored, it can only be an earlier refusal. That refusal was counted as
-    // the minion's return, so only the progress changes now.
+    // If a return is already stored, it can only be an earlier refusal to run the job. That refusal
+    // was counted as the minion's return, so only the progress changes now.
     let had_refused =
         !job::awaits_return(tx, jid, ordinal) && returns::get(&tx.overlay, jid, ordinal)?.is_some();
     let row = ReturnRow {
@@ -280,7 +287,8 @@ fn progress_of(outcome: &Outcome) -> Progress {
     }
 }
 
-/// Handles a return from a minion for which the return `stored` is already stored.
+/// Handles a further return from a minion that has already returned for this job. `stored` is the
+/// earlier return.
 ///
 /// An identical return is a duplicate. A different return is a conflict, and up to
 /// [`CONFLICT_PIECES_MAX`] such parts are stored for inspection.

@@ -30,33 +30,36 @@ use saltern_wire::{JobId, LogicalTime};
 use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
-/// The maximum number of expired jobs that one tick deletes. Two rows are read for each job, which
-/// takes about ten milliseconds in total.
+/// The maximum number of expired jobs that one periodic `Tick` command deletes. Two rows are read
+/// for each job, which takes about ten milliseconds in total.
 const JOBS_PER_TICK_MAX: usize = 2048;
 
-/// The maximum number of finished jobs that one tick scans to find ranges of expired jobs. Expired
-/// jobs beyond the scanned ones are deleted individually.
+/// The maximum number of finished jobs that one periodic `Tick` command scans to find ranges of
+/// expired jobs. Expired jobs beyond the scanned ones are deleted individually.
 const SCANNED_PER_TICK_MAX: usize = 4 * JOBS_PER_TICK_MAX;
 
 /// The number of time buckets into which the retention period is divided. All jobs that finished in
 /// one bucket expire together.
 const BUCKETS: u64 = 24;
 
-/// The minimum length of a retention bucket, which limits how often ranges of jobs are deleted.
+/// The minimum length of a retention bucket, a time span whose finished jobs all expire together.
+/// This limits how often ranges of jobs are deleted.
 const BUCKET_MIN: Duration = Duration::from_secs(1);
 
-/// The maximum length of a retention bucket. This is also the longest time by which bucketing
-/// delays a job's deletion.
+/// The maximum length of a retention bucket, a time span whose finished jobs all expire together.
+/// This is also the longest time by which that delays a job's deletion.
 const BUCKET_MAX: Duration = Duration::from_secs(3600);
 
-/// Returns the length of a time bucket for the retention period `retention`, in microseconds.
+/// Returns the length, in microseconds, of the time spans whose finished jobs all expire together,
+/// for the retention period `retention`.
 fn bucket_micros(retention: Duration) -> u64 {
     let length = Duration::from_secs(retention.as_secs() / BUCKETS).clamp(BUCKET_MIN, BUCKET_MAX);
     cast::micros(length)
 }
 
-/// Returns the time at which a job that finished at `done` is due for deletion. This is the end of
-/// the job's time bucket plus the retention period `retention`.
+/// Returns the time at which a job that finished at `done` is due for deletion. This is `done`
+/// rounded up to the end of its time bucket, so that jobs expire in groups, plus the retention
+/// period `retention`.
 pub(super) fn deletion_time(done: LogicalTime, retention: Duration) -> LogicalTime {
     let bucket = bucket_micros(retention);
     LogicalTime::from_unix_micros((done.unix_micros() / bucket + 1).saturating_mul(bucket))
@@ -66,12 +69,13 @@ pub(super) fn deletion_time(done: LogicalTime, retention: Duration) -> LogicalTi
 /// Deletes up to [`JOBS_PER_TICK_MAX`] finished jobs that have outlived the retention period
 /// `retention`, with all their rows.
 ///
-/// Fails if the timeline or the jobs cannot be read.
+/// Fails if the expiry timers or the jobs cannot be read.
 pub(super) fn delete_expired_jobs(
     tx: &mut Transaction<'_>,
     retention: Duration,
 ) -> Result<(), StoreError> {
-    // Only jobs that finished before the cutoff, rounded down to a bucket boundary, are due.
+    // Only jobs that finished before the cutoff are due. The cutoff is rounded down to a multiple
+    // of `bucket` microseconds, so that jobs are deleted in groups.
     let bucket = bucket_micros(retention);
     let Some(cutoff_micros) =
         time_before(tx.time, retention).map(|end| end.unix_micros() / bucket * bucket)
@@ -82,7 +86,7 @@ pub(super) fn delete_expired_jobs(
         return Ok(());
     };
 
-    // Take the due jobs off the timeline, and note in the transaction's cache that they are gone.
+    // Delete the due jobs' timers, and note in the transaction's cache that the jobs are gone.
     let due = timeline::upto(
         &tx.overlay,
         &tx.overlay.horizons,
@@ -98,6 +102,7 @@ pub(super) fn delete_expired_jobs(
         tx.closed_jobs.insert(*jid, None);
     }
 
+    // Delete each range of jobs, and extend the span whose disk space is to be reclaimed later.
     for (first, last) in deletable_ranges(tx, jids)? {
         job::purge_run(&mut tx.overlay, first, last);
         job::widen(&mut tx.freed, (first, last));
@@ -106,8 +111,9 @@ pub(super) fn delete_expired_jobs(
     Ok(())
 }
 
-/// Groups the `due` jobs into runs that can each be deleted as one key range, because no retained
-/// job lies between them. Returns the first and the last jid of each run.
+/// Groups the expired jobs in `due` into ranges of jids that can each be removed with one range
+/// deletion, because no retained job lies between them. Returns the first and the last jid of each
+/// range.
 fn deletable_ranges(
     tx: &Transaction<'_>,
     mut due: Vec<JobId>,
@@ -165,16 +171,16 @@ fn deletable_ranges(
             || tx.index.open.range((Bound::Excluded(low), Bound::Excluded(high))).next().is_some()
     };
 
-    // Extend the current run wherever that is known to be safe. Otherwise start a new run.
-    let mut runs: Vec<(JobId, JobId)> = Vec::new();
+    // Extend the current range wherever that is known to be safe. Otherwise start a new range.
+    let mut ranges: Vec<(JobId, JobId)> = Vec::new();
     for jid in due {
-        match runs.last_mut() {
+        match ranges.last_mut() {
             Some((_, end)) if jid <= scanned_upto && !has_retained_between(*end, jid) => *end = jid,
-            Some(_) | None => runs.push((jid, jid)),
+            Some(_) | None => ranges.push((jid, jid)),
         }
     }
 
-    Ok(runs)
+    Ok(ranges)
 }
 
 #[cfg(test)]

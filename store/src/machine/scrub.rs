@@ -13,17 +13,20 @@ use crate::table::meta;
 use crate::table::overlay::Read;
 use std::ops::ControlFlow;
 
-/// The maximum number of rows that one tick scrubs. This takes a fraction of a millisecond if the
-/// rows are in memory, and a few milliseconds otherwise.
+/// The maximum number of rows that one periodic `Tick` command reads into the hash that replicas
+/// compare. This takes a fraction of a millisecond if the rows are in memory, and a few
+/// milliseconds otherwise.
 const ROWS_PER_TICK_MAX: usize = 256;
 
-/// The number of bytes after which a tick stops scrubbing further rows.
+/// The number of bytes after which one periodic `Tick` command stops reading rows into the hash
+/// that replicas compare.
 const BYTES_PER_TICK_MAX: usize = 256 * 1024;
 
-/// The tables that the scrub reads, in order.
+/// The tables that the scrub reads, in order. The scrub hashes all their rows, a few at a time, to
+/// detect replicas that differ.
 ///
 /// This list is frozen, because all replicas must read the same rows whatever their build. A new
-/// table may only be appended together with a feature level that enables it.
+/// table may only be appended together with a cluster feature level that enables it.
 ///
 /// Some tables that are held in memory are left out, because differences there show up in the
 /// decisions made from them. The `Meta` table is left out because some of its rows do not belong to
@@ -48,8 +51,8 @@ const SCRUBBED_TABLES: [Table; 17] = [
     Table::Pillar,
 ];
 
-/// Reads the next rows of the scrub, continuing where the previous tick stopped, and feeds them
-/// into the hash that replicas compare.
+/// Continues the scrub, a cyclic pass over the rows of the replicated state. Reads the next few
+/// rows and feeds them into the hash that replicas compare.
 ///
 /// Fails if a table cannot be read.
 pub(super) fn scrub_next_rows(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -60,9 +63,9 @@ pub(super) fn scrub_next_rows(tx: &mut Transaction<'_>) -> Result<(), StoreError
 
     // Read table after table until this tick's budget is used up.
     while let Some(table) = SCRUBBED_TABLES.get(table_index).copied() {
-        let span = KeyRange { start: start.clone(), end: None };
+        let range = KeyRange { start: start.clone(), end: None };
         let mut next_key = None;
-        tx.overlay.visit(table, &span, Direction::Forward, &mut |key, value| {
+        tx.overlay.visit(table, &range, Direction::Forward, &mut |key, value| {
             if row_count >= ROWS_PER_TICK_MAX || bytes >= BYTES_PER_TICK_MAX {
                 next_key = Some(key.to_vec());
                 return ControlFlow::Break(());
@@ -99,8 +102,8 @@ pub(super) fn scrub_next_rows(tx: &mut Transaction<'_>) -> Result<(), StoreError
     Ok(())
 }
 
-/// Returns where the scrub continues: an index into [`SCRUBBED_TABLES`] and the first key to read
-/// there.
+/// Returns where the cyclic pass over all rows continues: an index into [`SCRUBBED_TABLES`] and the
+/// first row key to read there.
 fn position(tx: &Transaction<'_>) -> Result<(usize, Vec<u8>), StoreError> {
     let row = meta::bytes(&tx.overlay, meta::SCRUB)?.unwrap_or_default();
     Ok(match row.split_first() {

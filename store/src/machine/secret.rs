@@ -26,14 +26,17 @@ use saltern_wire::crypto::threshold::{
 use saltern_wire::master::Role;
 use std::collections::BTreeSet;
 
-/// The maximum size of a state secret's check value, in bytes. The check value is data encrypted
-/// with the secret. It has a few bytes, a nonce and a tag, and at worst one former key with its
-/// name for each pillar secret.
+/// The maximum size, in bytes, of the check value with which a master verifies its copy of the
+/// state secret (the secret that all masters share).
+///
+/// The check value is data encrypted with that secret. It has a few bytes, a nonce and a tag, and
+/// at worst one former encryption key with its name for each pillar secret.
 const CHECK_BYTES_MAX: usize = 1024 + 64 * saltern_wire::limits::SECRETS_MAX;
 
-/// Applies one step of rotating the state secret or of resharing the CA's key.
+/// Applies one step of rotating the state secret (the secret that all masters share), or of
+/// splitting the CA's private key among masters again.
 ///
-/// Fails if the step is invalid or does not match the rotation or sharing that is in progress.
+/// Fails if the step is invalid or does not match the rotation or split that is in progress.
 pub(super) fn apply(
     tx: &mut Transaction<'_>,
     command: &SecretCommand,
@@ -60,10 +63,11 @@ pub(super) fn apply(
     }
 }
 
-/// Records the commitment to a newly generated state secret, without activating that secret.
+/// Records a commitment to `drawn`, a newly generated version of the secret that all masters share,
+/// without activating it.
 ///
-/// Fails unless a rotation is due, `drawn` is for the next epoch, its check value has a valid size,
-/// and a master in the current master list has signed it.
+/// Fails unless a rotation is due, `drawn` has the next version number (epoch), its check value has
+/// a valid size, and a master in the current master list has signed it.
 fn commit_to_next_secret(
     tx: &mut Transaction<'_>,
     secrets: meta::SecretsRow,
@@ -97,10 +101,11 @@ fn commit_to_next_secret(
     Ok(Reply::Done)
 }
 
-/// Activates the state secret of `epoch`, and deletes all join tokens because they derive from the
-/// old secret.
+/// Activates version `epoch` of the secret that all masters share, and deletes all join tokens
+/// because they derive from the old secret.
 ///
-/// Fails with `Conflict` unless the log has committed to exactly this `epoch` and `secret_check`.
+/// `secret_check` is the value with which masters verify their copy of the secret. Fails with
+/// `Conflict` unless an earlier command announced exactly this `epoch` and `secret_check`.
 fn rotate(
     tx: &mut Transaction<'_>,
     secrets: meta::SecretsRow,
@@ -129,8 +134,8 @@ fn rotate(
     Ok(Reply::Done)
 }
 
-/// Drops the commitment to the next state secret, because a master that is no longer trusted may
-/// know that secret.
+/// Cancels the announced next version of the secret that all masters share, because a master that
+/// is no longer trusted may know that version.
 ///
 /// Fails if the row of secrets cannot be read.
 pub(super) fn discard_next_secret(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
@@ -163,10 +168,11 @@ fn ca_custody(tx: &Transaction<'_>) -> Result<Custody, ApplyError> {
     Ok(meta::ca_custody(&tx.overlay)?.ok_or_else(missing)?)
 }
 
-/// Starts a new `sharing` of the CA's key, in which the dealers distribute shares to the new
-/// holders. `commitments` has one commitment per dealer, in the order of the dealers.
+/// Starts splitting the CA's private key among a new set of masters, as `sharing` describes. Some
+/// current holders (the dealers) distribute shares to the new holders.
 ///
-/// Fails if the dealers, holders, threshold, sharing number or commitments are not acceptable.
+/// `commitments` has one cryptographic commitment per dealer, in the order of the dealers. Fails if
+/// the dealers, holders, threshold, sequence number or commitments are not acceptable.
 fn begin_sharing(
     tx: &mut Transaction<'_>,
     sharing: Sharing,
@@ -243,8 +249,8 @@ fn begin_sharing(
     Ok(Reply::Done)
 }
 
-/// Records a master's report that a dealer sent it a wrong part of the CA's key. Fails with
-/// `Conflict` if the accused dealer holds no share.
+/// Records a master's report that another master (the dealer) sent it a wrong part of a new share
+/// of the CA's private key. Fails with `Conflict` if the accused master holds no share.
 fn record_accusation(
     tx: &mut Transaction<'_>,
     accusation: Accusation,
@@ -267,10 +273,11 @@ fn record_accusation(
     Ok(Reply::Done)
 }
 
-/// Completes the sharing of the CA's key that is in progress, and records `holders` as its new
-/// holders.
+/// Completes the redistribution of the shares of the CA's private key, and records `holders` as the
+/// masters that now hold them.
 ///
-/// Fails if that sharing is no longer in progress, or if the shares do not match the sharing.
+/// Fails if that redistribution is no longer in progress, or if the shares do not match what was
+/// planned.
 fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply, ApplyError> {
     let custody = ca_custody(tx)?;
     let Some(sharing) = custody.sharing.filter(|sharing| sharing.number == holders.number) else {
@@ -314,8 +321,8 @@ fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply
     Ok(Reply::Done)
 }
 
-/// Requests a rotation of the state secret because a master was removed. Also discards the next
-/// secret, which that master may already have received.
+/// Requests a rotation of the secret that all masters share, because a master was removed. Also
+/// discards the next version of the secret, which that master may already have received.
 ///
 /// Fails if the row of secrets cannot be read.
 pub(super) fn request_rotation(tx: &mut Transaction<'_>) -> Result<(), ApplyError> {
@@ -327,8 +334,8 @@ pub(super) fn request_rotation(tx: &mut Transaction<'_>) -> Result<(), ApplyErro
     Ok(())
 }
 
-/// Deletes all join tokens. Their secrets are derived from the state secret, so a removed master
-/// could compute those that are still valid.
+/// Deletes all join tokens. They are derived from the secret that all masters share, so a removed
+/// master could compute those that are still valid.
 fn delete_join_tokens(tx: &mut Transaction<'_>) -> Result<(), ApplyError> {
     for (secret_hash, expires) in master::all_tokens(&tx.overlay)? {
         super::master::delete_join_token(tx, expires, &secret_hash);

@@ -4,7 +4,7 @@ use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply, SettingsCommand};
 use crate::table::meta;
 
-/// Sets one cluster-wide setting, and emits an effect if its value changed.
+/// Sets one cluster-wide setting, and notifies the rest of the master if its value changed.
 ///
 /// Fails with `Invalid` if the setting is unknown or the value is not allowed.
 pub(super) fn apply(

@@ -19,24 +19,26 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
-/// The default maximum number of timers of one kind that a tick handles. This takes a few
-/// milliseconds at most.
+/// The default maximum number of timers of one kind that one periodic `Tick` command handles. This
+/// takes a few milliseconds at most.
 const DUE_PER_TICK_MAX: usize = 512;
-/// The maximum number of expired request ids that one tick deletes. This keeps up with the deletion
-/// of jobs, and is just as cheap.
+/// The maximum number of expired request ids (stored to recognize retries) that one periodic `Tick`
+/// command deletes. This keeps up with the deletion of jobs, and is just as cheap.
 const REQUESTS_PER_TICK_MAX: usize = 4096;
-/// The maximum number of batch slot timeouts, and of slot cooldowns, that one tick handles. Each
-/// costs a row or two and an effect.
+/// The maximum number of timers of batched jobs that one periodic `Tick` command handles. It
+/// applies separately to minions' deadlines for accepting a job and to `batch_wait` delays. Each
+/// costs a row or two and a notification.
 const SLOTS_PER_TICK_MAX: usize = 4096;
-/// The number of minions after which a tick starts no further deferred step of a job. The last step
-/// that it starts may take the total above this number.
+/// The number of affected minions after which one periodic `Tick` command stops continuing the
+/// deferred work of further jobs. The last job that it continues may take the total above this
+/// number.
 const DEFERRED_MINIONS_PER_TICK_MAX: usize = 4096;
-/// The maximum number of minions that one tick marks as expired, across all jobs. Each costs a row
-/// and an effect.
+/// The maximum number of minions, across all jobs, that one periodic `Tick` command marks as
+/// expired because they did not accept a job in time. Each costs a row and a notification.
 const EXPIRED_PER_TICK_MAX: usize = 4096;
 
-/// Applies a tick: handles a bounded number of due timers of each kind, and then does periodic
-/// maintenance.
+/// Applies the `Tick` command, which the leader proposes periodically. Handles a bounded number of
+/// due timers of each kind, and then does routine maintenance.
 ///
 /// Fails only on a storage error.
 pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
@@ -49,6 +51,8 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
             continue;
         }
 
+        // A timer is due once the delay of its kind has passed since its time. Its `subject`
+        // identifies what it is for, such as a job.
         let Some(cutoff) = time_before(tx.time, expiry_delay(tx.index, kind)) else { continue };
         for (time, subject) in
             timeline::upto(&tx.overlay, &tx.overlay.horizons, kind, cutoff, due_max(kind))?
@@ -64,7 +68,7 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
                 continue;
             }
 
-            // Deferred steps of jobs share one budget of minions.
+            // All jobs with deferred work share one limit on the number of minions affected.
             if kind == TimerKind::DeferredStep {
                 if deferred_minions >= DEFERRED_MINIONS_PER_TICK_MAX {
                     break;
@@ -77,6 +81,9 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
         }
     }
 
+    // Do the routine maintenance: note where scans for timers may start (the horizons), delete old
+    // audit entries and file revisions, and add some rows to the hash that replicas compare (the
+    // scrub).
     update_horizons(tx)?;
     audit::delete_expired(tx)?;
     super::files::prune(tx)?;
@@ -84,8 +91,8 @@ pub(super) fn tick(tx: &mut Transaction<'_>) -> Result<Reply, ApplyError> {
     Ok(Reply::Done)
 }
 
-/// Records the time of the earliest timer of each kind, so that the next scan of the timeline can
-/// start there. Adding an earlier timer later moves that starting point back.
+/// Records the time of the earliest timer of each kind, so that the next scan of the table of
+/// timers can start there. Adding an earlier timer later moves that starting point back.
 fn update_horizons(tx: &mut Transaction<'_>) -> Result<(), StoreError> {
     for kind in TimerKind::ALL {
         let first = timeline::first(&tx.overlay, &tx.overlay.horizons, kind, 1)?;
@@ -115,7 +122,8 @@ fn due_max(kind: TimerKind) -> usize {
     }
 }
 
-/// Returns the delay between a timer's time in the timeline and the time at which it is due.
+/// Returns the delay between the time stored with a timer of this kind and the time at which the
+/// timer is due.
 fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
     let seconds = |seconds: u64| Duration::from_secs(seconds);
     match kind {
@@ -141,7 +149,9 @@ pub(super) fn time_before(now: LogicalTime, duration: Duration) -> Option<Logica
     now.unix_micros().checked_sub(duration).map(LogicalTime::from_unix_micros)
 }
 
-/// Performs the action of one due timer, which the caller has already removed from the timeline.
+/// Performs the action of one due timer, which the caller has already deleted. `time` is the time
+/// stored with the timer, and `subject` is the encoded id of the thing that it is for, such as a
+/// minion or a token.
 fn fire_timer(
     tx: &mut Transaction<'_>,
     kind: TimerKind,
@@ -174,8 +184,8 @@ fn fire_timer(
 /// Marks up to `budget` minions as expired because they did not accept a job by its deadline,
 /// `expires`. Returns the number of minions marked.
 ///
-/// `subject` is the jid, as stored in the timeline. The timer is deleted only when no late minion
-/// remains, so the next tick continues the work.
+/// `subject` is the encoded jid. The deadline's timer is deleted only when no late minion remains,
+/// so the next `Tick` command continues the work.
 fn expire_late_minions(
     tx: &mut Transaction<'_>,
     expires: LogicalTime,
@@ -203,15 +213,15 @@ fn expire_late_minions(
     Ok(late.len())
 }
 
-/// Parses the subject of a timeline row as a jid. Fails if it is malformed.
+/// Parses `subject`, the encoded id stored with a timer, as a jid. Fails if it is malformed.
 pub(super) fn jid(subject: &[u8]) -> Result<JobId, StoreError> {
     table::job::parse_jid(subject)
 }
 
-/// Returns the earliest time at which a timer in the timeline is due, or `None` if there are no
-/// timers.
+/// Returns the earliest time at which a timer in the replicated state is due, or `None` if there
+/// are no timers.
 ///
-/// Fails if the timeline cannot be read.
+/// Fails if the table of timers cannot be read.
 pub(crate) fn next_due(read: &impl Read, index: &Index) -> Result<Option<LogicalTime>, StoreError> {
     let mut next: Option<LogicalTime> = None;
     for kind in TimerKind::ALL {

@@ -29,8 +29,8 @@ pub struct Manifest {
     /// The last included Raft membership, as the consensus layer encoded it.
     #[serde(with = "serde_bytes")]
     pub membership: Option<Vec<u8>>,
-    /// The chain hash of the replicated state at this position. Absent if the cluster's feature
-    /// level predates that hash.
+    /// The running hash that replicas compare to detect divergence, as of the snapshot's log
+    /// position. Absent if the cluster does not use that feature yet.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "serde_bytes")]
     pub chain: Option<[u8; 32]>,
     /// The snapshot's files, sorted by name.
@@ -172,9 +172,9 @@ mod tests {
 
     #[test]
     fn a_manifest_survives_encoding_and_decoding() {
-        let made = manifest("000017.sst");
-        assert_eq!(Manifest::decode(&made.encode()).expect("own"), made);
-        assert!(made.id.starts_with("00000000000000000042-"), "{}", made.id);
+        let built = manifest("000017.sst");
+        assert_eq!(Manifest::decode(&built.encode()).expect("decodes"), built);
+        assert!(built.id.starts_with("00000000000000000042-"), "{}", built.id);
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
         let with = Manifest { chain: Some([9; 32]), ..without.clone() };
         assert!(Manifest::decode(&with.encode()).is_err(), "the id follows from the hash as well");
         let named = Manifest { id: with.derive_id(), ..with };
-        assert_eq!(Manifest::decode(&named.encode()).expect("whole").chain, Some([9; 32]));
+        assert_eq!(Manifest::decode(&named.encode()).expect("decodes").chain, Some([9; 32]));
     }
 
     #[test]
@@ -211,8 +211,8 @@ mod tests {
     fn empty_duplicate_and_oversized_manifests_are_rejected() {
         let one = manifest("CURRENT");
         let encode_with_files = |files: Vec<FileEntry>| {
-            let made = Manifest { files, ..one.clone() };
-            Manifest { id: made.derive_id(), ..made }.encode()
+            let built = Manifest { files, ..one.clone() };
+            Manifest { id: built.derive_id(), ..built }.encode()
         };
 
         let duplicated = encode_with_files([one.files.clone(), one.files.clone()].concat());

@@ -72,7 +72,7 @@ struct SnapshotsState {
     engine: Arc<dyn Engine>,
     dir: PathBuf,
     /// The retained snapshots, newest first. These are the newest [`SNAPSHOTS_RETAINED`] and any
-    /// that are pinned.
+    /// that are still being read.
     retained: Mutex<Vec<Snapshot>>,
     /// A lock that is held while a snapshot is created, because there is only one staging
     /// directory.
@@ -84,7 +84,8 @@ struct SnapshotsState {
     pub(super) write_lock: Mutex<()>,
     /// The number of readers that have pinned each snapshot, by snapshot id.
     pins: Mutex<BTreeMap<String, usize>>,
-    /// The number of exports started so far, which gives each export a unique directory name.
+    /// The number of backup exports started so far, which gives each export a unique directory
+    /// name.
     exports: AtomicU64,
     health: StoreHealth,
 }
@@ -124,7 +125,8 @@ impl Snapshots {
         health.inspect_result(opened)
     }
 
-    /// Does the work of [`Snapshots::open`], except for recording a failure in `health`.
+    /// Opens the snapshot directory, loads its manifests and deletes leftovers. Unlike
+    /// [`Snapshots::open`], does not record a failure in `health`.
     fn open_checked(
         engine: Arc<dyn Engine>,
         dir: &Path,
@@ -133,14 +135,14 @@ impl Snapshots {
         engine.make_dir(dir)?;
 
         // Load all manifests, newest first.
-        let mut found = Vec::new();
+        let mut stored = Vec::new();
         for name in engine.list(dir)? {
             let Some(id) = id_of(&name) else { continue };
-            found.push(Snapshot { manifest: load(engine.as_ref(), dir, id, &name)? });
+            stored.push(Snapshot { manifest: load(engine.as_ref(), dir, id, &name)? });
         }
 
-        found.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.manifest.applied));
-        let shared = SnapshotsState {
+        stored.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.manifest.applied));
+        let state = SnapshotsState {
             engine,
             dir: dir.into(),
             retained: Mutex::default(),
@@ -152,11 +154,11 @@ impl Snapshots {
             health,
         };
 
-        let snapshots = Self { shared: Arc::new(shared) };
+        let snapshots = Self { shared: Arc::new(state) };
         snapshots.engine().remove(&dir.with_file_name(EXPORTS_DIR))?;
 
         // The newest snapshot must be complete. An incomplete older one is simply dropped.
-        for (age, snapshot) in found.into_iter().take(SNAPSHOTS_RETAINED).enumerate() {
+        for (age, snapshot) in stored.into_iter().take(SNAPSHOTS_RETAINED).enumerate() {
             match snapshots.check_lengths(&snapshot.manifest) {
                 Ok(()) => snapshots.shared.retained.lock().push(snapshot),
                 Err(error) if age == 0 => return Err(error),
@@ -230,7 +232,7 @@ impl Snapshots {
     /// snapshot that has it, even if it is a hard link shared with another snapshot or the live
     /// tables.
     pub fn bytes(&self) -> u64 {
-        self.shared.retained.lock().iter().map(|kept| kept.manifest.bytes()).sum()
+        self.shared.retained.lock().iter().map(|snapshot| snapshot.manifest.bytes()).sum()
     }
 
     /// Pins the snapshot `id`, so that newer snapshots do not cause its deletion until the returned

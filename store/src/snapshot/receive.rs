@@ -86,7 +86,8 @@ impl IncomingSnapshot {
         let entry = entry.ok_or_else(|| self.snapshot_error(format!("it has no file {file:?}")))?;
         let path = self.dir.join(&entry.name);
 
-        // A chunk from a sender that gave up may arrive while the next sender sends the same chunk.
+        // Lock the files, because a late chunk from an abandoned transfer may arrive at the same
+        // time as the same chunk from the next sender.
         let _write_guard = self.snapshots.shared.write_lock.lock();
         let received_len = self.snapshots.engine().file_len(&path)?.unwrap_or(0);
 

@@ -10,10 +10,10 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
-/// The byte that follows the shard prefix in the key of an API token.
+/// The byte that follows the shard prefix in the row key of an API token.
 const KEY_TAG: u8 = b'a';
 
-/// The length of an API token's key without the shard prefix: the tag byte and the token's id.
+/// The length of an API token's row key without the shard prefix: the tag byte and the token's id.
 const SUBJECT_BYTES: usize = 9;
 
 /// A stored API token. The row's key contains the token's id.
@@ -35,8 +35,8 @@ fn key(id: TokenId) -> Key {
     super::key(&[&[KEY_TAG], &id.0])
 }
 
-/// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an API
-/// token.
+/// Returns whether `subject`, a row key of the tokens table without its shard prefix, belongs to an
+/// API token.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     subject.len() == SUBJECT_BYTES && subject.first() == Some(&KEY_TAG)
 }
@@ -68,7 +68,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<(TokenId, ApiTokenRow)>, Store
     rows.map(parse).collect()
 }
 
-/// Parses a token id that is stored in a row key or in the timeline.
+/// Parses a token id that is stored in a row key or with an expiry timer.
 ///
 /// Fails with [`StoreError::Corrupt`] if `bytes` has the wrong length.
 pub(crate) fn parse_id(bytes: &[u8]) -> Result<TokenId, StoreError> {

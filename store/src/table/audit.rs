@@ -8,7 +8,7 @@ use crate::table::overlay::{Overlay, Read};
 use saltern_wire::audit::{AuditEntry, AuditHead};
 use std::ops::ControlFlow;
 
-/// The length of an audit entry's key without the shard prefix, in bytes.
+/// The length of an audit entry's row key without the shard prefix, in bytes.
 pub(crate) const SUBJECT_BYTES: usize = 8;
 
 fn key(number: u64) -> Key {
@@ -41,9 +41,9 @@ pub(crate) fn visit(
     visit: &mut dyn FnMut(AuditEntry) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
     // Appending a zero byte to the last key makes the range include that key.
-    let span = KeyRange::between(key(first), [&*key(last), &[0]].concat());
+    let range = KeyRange::between(key(first), [&*key(last), &[0]].concat());
     let mut failure = None;
-    read.visit(Table::Requests, &span, direction, &mut |key, row| {
+    read.visit(Table::Requests, &range, direction, &mut |key, row| {
         // Skip the stored responses that share this table.
         if super::subject(key).len() != SUBJECT_BYTES {
             return ControlFlow::Continue(());

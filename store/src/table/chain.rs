@@ -29,13 +29,14 @@ use crate::table::overlay::Overlay;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The interval at which the chain hash is sampled, in log entries. Every tick is sampled too.
+/// The interval, in log entries, at which the running hash of all state changes is sampled for
+/// comparison between replicas. Every periodic `Tick` entry is sampled too.
 const CHECK_EVERY: u64 = 10_000;
 
-/// The number of hash samples to retain.
+/// The number of samples of the running state hash to retain, for comparison between replicas.
 ///
-/// While jobs are open, this covers half a minute of ticks, which is more than a healthy replica
-/// lags. An idle cluster ticks only once a minute.
+/// While jobs are open, one is taken every second, so this covers half a minute, which is more than
+/// a healthy replica lags. An idle cluster takes only one a minute.
 const CHECKS_MAX: usize = 32;
 
 /// The number of bytes of changes that are buffered before they are hashed. Buffering makes hashing
@@ -46,8 +47,8 @@ const BUFFER_BYTES: usize = 64 * 1024;
 /// hash.
 const CHECK_BYTES: usize = 16;
 
-/// A sample of the state's chain hash at one log entry, which replicas compare to detect
-/// divergence. 64 bits are enough to detect accidental differences.
+/// A sample of the chain hash (the running hash of all state changes) at one log entry. Replicas
+/// compare samples to detect divergence, for which 64 bits are enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashSample {
     /// The index of the sampled log entry.
@@ -56,7 +57,7 @@ pub struct HashSample {
     pub hash: u64,
 }
 
-/// The current chain hash of the replicated state, and its recent samples.
+/// The chain hash, a running hash of all changes to the replicated state, with its recent samples.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Chain {
     /// The hash after the last applied entry, or `None` before the first entry.
@@ -68,7 +69,7 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    /// Loads the chain hash and its samples from the tables.
+    /// Loads the running hash of all state changes, and its samples, from the tables.
     ///
     /// Fails if either row is unreadable or has the wrong length.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
@@ -83,10 +84,11 @@ impl Chain {
         })
     }
 
-    /// Extends the chain with the changes of log entry `index`, and resets `trace` for the next
-    /// entry. Takes a sample if the entry is a tick or its index is a multiple of [`CHECK_EVERY`].
-    pub(crate) fn advance(&mut self, index: u64, trace: &mut ChangeHasher, is_tick: bool) {
-        let hash = trace.finish_entry(index, &self.hash.unwrap_or_default());
+    /// Extends the running hash with the changes of log entry `index`, and resets `changes` for the
+    /// next entry. Takes a sample if the entry is a periodic `Tick` command or its index is a
+    /// multiple of [`HASH_SAMPLE_INTERVAL`].
+    pub(crate) fn advance(&mut self, index: u64, changes: &mut ChangeHasher, is_tick: bool) {
+        let hash = changes.finish_entry(index, &self.hash.unwrap_or_default());
         self.hash = Some(hash);
         if !is_tick && !index.is_multiple_of(CHECK_EVERY) {
             return;
@@ -100,8 +102,8 @@ impl Chain {
         self.samples_dirty = true;
     }
 
-    /// Writes the hash and any changed samples. Call this once per apply call, after the last
-    /// entry, because these rows belong to no entry and must not be hashed.
+    /// Writes the running hash and any changed samples to `overlay`. Call this once after each
+    /// group of applied log entries, because these rows belong to no entry and must not be hashed.
     pub(crate) fn write(&mut self, overlay: &mut Overlay) {
         let Some(hash) = self.hash else { return };
         meta::put_bytes(overlay, meta::CHAIN, &hash);
@@ -118,7 +120,7 @@ impl Chain {
     }
 }
 
-/// Decodes the row that stores the samples of the chain hash.
+/// Decodes the row that stores the samples of the running hash that replicas compare.
 ///
 /// Fails with [`StoreError::Corrupt`] if the row does not consist of complete samples.
 pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<HashSample>, StoreError> {
@@ -161,7 +163,7 @@ impl ChangeHasher {
         self.add(b'c', table, &span.start, span.end.as_deref().unwrap_or_default());
     }
 
-    /// Adds a row that the scrub has read to the hash.
+    /// Adds an unchanged row to the hash. The periodic pass over all rows (the scrub) calls this.
     pub(crate) fn read(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.add(b'r', table, key, value);
     }
@@ -201,21 +203,21 @@ mod tests {
     #[test]
     fn hash_depends_on_changes_field_boundaries_index_and_history() {
         let hash = |changes: &[(&[u8], &[u8])], index| {
-            let mut trace = ChangeHasher::default();
-            changes.iter().for_each(|(key, value)| trace.put(Table::Keys, key, value));
-            trace.finish_entry(index, &[0; 32])
+            let mut hasher = ChangeHasher::default();
+            changes.iter().for_each(|(key, value)| hasher.put(Table::Keys, key, value));
+            hasher.finish_entry(index, &[0; 32])
         };
         let first = hash(&[(b"ab", b"c")], 1);
         assert_eq!(first, hash(&[(b"ab", b"c")], 1));
-        assert_ne!(first, hash(&[(b"a", b"bc")], 1), "the same letters, another key");
+        assert_ne!(first, hash(&[(b"a", b"bc")], 1), "the same bytes, split differently");
         assert_ne!(first, hash(&[(b"ab", b"c")], 2), "another entry");
 
-        let mut trace = ChangeHasher::default();
-        trace.put(Table::Mine, b"ab", b"c");
-        assert_ne!(first, trace.finish_entry(1, &[0; 32]), "another table");
+        let mut hasher = ChangeHasher::default();
+        hasher.put(Table::Mine, b"ab", b"c");
+        assert_ne!(first, hasher.finish_entry(1, &[0; 32]), "another table");
 
-        trace.put(Table::Keys, b"ab", b"c");
-        assert_ne!(first, trace.finish_entry(1, &[1; 32]), "another past");
+        hasher.put(Table::Keys, b"ab", b"c");
+        assert_ne!(first, hasher.finish_entry(1, &[1; 32]), "another previous hash");
         let long = vec![7; BUFFER_BYTES];
         assert_ne!(hash(&[(b"a", &long)], 1), hash(&[(b"a", &long), (b"b", b"")], 1));
     }

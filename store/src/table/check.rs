@@ -19,13 +19,13 @@ use crate::kv::Table;
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::codec::Encoded;
 
-/// The length of a jid in a key, in bytes.
+/// The length of a jid in a row key, in bytes.
 const JID: usize = 16;
-/// The length of a minion ordinal in a key, in bytes.
+/// The length of a minion's ordinal (its numeric id) in a row key, in bytes.
 const ORDINAL: usize = 4;
-/// The length of a return's part number in a key, in bytes.
+/// The length of a return's part number in a row key, in bytes.
 const PART: usize = 2;
-/// The length of a digest in a key, in bytes.
+/// The length of a digest in a row key, in bytes.
 const DIGEST: usize = 32;
 
 /// Checks that a row of the replicated state has a well-formed key and a decodable value.
@@ -36,7 +36,9 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         return Err(bad_key(table));
     }
 
-    // Some tables hold several kinds of rows, which are distinguished by their keys.
+    // The subject is the key without its fixed prefix `SHARD`. `JID`, `ORDINAL` (a minion's
+    // number), `DIGEST` and `PART` are the lengths of its fields in bytes. Some tables hold several
+    // kinds of rows, which are distinguished by their subjects.
     let key_subject = subject(row_key);
     match table {
         Table::Meta => meta::check(key_subject, row),
@@ -62,6 +64,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Progress => check_key_length(table, key_subject, JID + ORDINAL)
             .and_then(|()| job::parse_progress(row).map(drop)),
         Table::Returns => check_row::<ReturnRow>(table, key_subject, JID + ORDINAL, row),
+        // A key without a part number belongs to the row that lists a return's received parts.
         Table::Parts if key_subject.len() == JID + ORDINAL => {
             decode::<AssemblyRow>(table, row).map(drop)
         }
@@ -75,6 +78,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             Some(Err(_)) | None => Err(bad_key(table)),
         },
         Table::Pillar => super::pillar::check(key_subject, row),
+        // A master's row key is its 8-byte id.
         Table::Masters => check_row::<MasterRow>(table, key_subject, 8, row),
         Table::Tokens if enrolment::is_subject(key_subject) => {
             decode::<EnrolmentRow>(table, row).map(drop)
@@ -83,15 +87,18 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             decode::<ApiTokenRow>(table, row).map(drop)
         }
         Table::Tokens => check_row::<JoinTokenRow>(table, key_subject, DIGEST, row),
+        // Audit entries share this table with the stored responses.
         Table::Requests if key_subject.len() == audit::SUBJECT_BYTES => {
             decode::<AuditEntry>(table, row).map(drop)
         }
+
+        // A stored response's row key is its 16-byte request id.
         Table::Requests => check_row::<RequestRow>(table, key_subject, 16, row),
         // A timer's key has a known kind, 8 bytes of time and a subject. Its value is empty.
         Table::Timeline => match key_subject.first() {
             Some(code)
                 if key_subject.len() >= 9
-                    && TimerKind::ALL.iter().any(|due| due.code() == *code) =>
+                    && TimerKind::ALL.iter().any(|kind| kind.code() == *code) =>
             {
                 check_empty_value(table, row)
             }
@@ -106,8 +113,8 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
     }
 }
 
-/// Checks that `key_subject`, a key without its shard prefix, is `len` bytes long and that `row`
-/// decodes as `T`.
+/// Checks that `key_subject`, a row key without its shard prefix, is `len` bytes long and that
+/// `row` decodes as `T`.
 fn check_row<T: Encoded>(
     table: Table,
     key_subject: &[u8],

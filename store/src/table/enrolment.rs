@@ -9,7 +9,8 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::enrolment::Enrolment;
 use serde::{Deserialize, Serialize};
 
-/// The byte that follows the shard prefix in the key of an enrolment secret.
+/// The byte that follows the shard prefix in the row key of an enrolment secret, which gets a new
+/// minion's key accepted automatically.
 const KEY_TAG: u8 = b'e';
 
 #[derive(Serialize, Deserialize)]
@@ -19,13 +20,13 @@ impl Encoded for EnrolmentRow {
     const KIND: u8 = 115;
 }
 
-/// Returns whether `subject`, a key of the tokens table without its shard prefix, belongs to an
-/// enrolment secret.
+/// Returns whether `subject`, a row key of the tokens table without its shard prefix, belongs to a
+/// secret for enrolling minions.
 pub(crate) fn is_subject(subject: &[u8]) -> bool {
     matches!(subject, [KEY_TAG, id @ ..] if id.len() == size_of::<TokenId>())
 }
 
-/// Returns the enrolment secret with this `id`, or `None` if there is none.
+/// Returns the secret for enrolling minions that has this `id`, or `None` if there is none.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, id: TokenId) -> Result<Option<Enrolment>, StoreError> {
@@ -40,7 +41,7 @@ pub(crate) fn delete(overlay: &mut Overlay, id: TokenId) {
     overlay.delete(Table::Tokens, key(id));
 }
 
-/// Returns all enrolment secrets, ordered by id.
+/// Returns all secrets for enrolling minions, ordered by id.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<Enrolment>, StoreError> {

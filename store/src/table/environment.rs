@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// The in-memory copy of all environment rows, keyed by tree (files or pillar) and name.
 pub(crate) type Environments = BTreeMap<(TreeKind, Environment), EnvironmentRow>;
 
-/// A file or pillar environment with the revisions that jobs may still use.
+/// A Salt file or pillar environment, with the revisions (git commits) that jobs may still use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EnvironmentRow {
     pub(crate) tree: TreeKind,
@@ -21,8 +21,8 @@ pub(crate) struct EnvironmentRow {
     /// Whether the environment was removed. Its row stays while an open job uses one of its
     /// revisions.
     pub(crate) removed: bool,
-    /// The name of the token that added the environment, which counts towards that token's share of
-    /// environments. `None` if an admin or a master added it.
+    /// The name of the API token that added the environment, or `None` if an admin or a master
+    /// added it. Each token may add only a limited number of environments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
     /// The usable revisions, newest first. A stored row always has at least one.

@@ -11,20 +11,21 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, Map, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// The most recent grains, version and incarnation that a minion has reported.
+/// The most recent grains, version and incarnation (a random id of the installation) that a minion
+/// has reported.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct FactsRow {
     /// The random number that identifies the minion's installation.
     pub(crate) incarnation: u64,
-    /// The time at which this incarnation was first reported. For the minion's first incarnation,
-    /// this is the time at which its key was accepted.
+    /// The time at which this installation of the minion was first reported. For the minion's first
+    /// installation, this is the time at which its key was accepted.
     pub(crate) enrolled: LogicalTime,
     pub(crate) reported: LogicalTime,
     pub(crate) version: String,
     /// The minion's grains.
     pub(crate) facts: Map,
-    /// The recent changes to the grains. `None` if this is the incarnation's first report of
-    /// grains.
+    /// The recent changes to the grains. `None` if this is the first report of grains since the
+    /// minion was installed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<GrainHistory>,
 }
@@ -45,7 +46,8 @@ fn key(ordinal: Ordinal) -> Key {
     super::key(&[&ordinal.0.to_be_bytes()])
 }
 
-/// Returns the facts of the minion `ordinal`, or `None` if it has not reported any.
+/// Returns the grains and version of the minion numbered `ordinal`, or `None` if it has not
+/// reported any.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, ordinal: Ordinal) -> Result<Option<FactsRow>, StoreError> {

@@ -13,7 +13,7 @@ use saltern_wire::job::{Job, Progress};
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// The tables that hold rows of a finished job. Their keys begin with the jid.
+/// The tables that hold rows of a finished job. Their row keys begin with the jid.
 pub(crate) const TABLES_BY_JID: [Table; 6] =
     [Table::Jobs, Table::JobEnds, Table::Progress, Table::Returns, Table::Parts, Table::Conflicts];
 
@@ -25,7 +25,7 @@ pub(crate) struct JobRow {
     pub(crate) opened: LogicalTime,
     /// The log index of the command that opened the job.
     pub(crate) revision: u64,
-    /// The ordinals of the minions that are expected to return.
+    /// The ordinals (numeric ids) of the minions that are expected to return.
     #[serde(with = "saltern_wire::job::bitmap")]
     pub(crate) expected: RoaringBitmap,
     /// The job's batch policy, or `None` if the job goes to all its minions at once.
@@ -35,14 +35,15 @@ pub(crate) struct JobRow {
     /// The API token that submitted the job, if any. Revoking that token kills the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<TokenId>,
-    /// The scope that the job deploys, if the job is a deployment. A newer deployment of the same
-    /// scope supersedes it.
+    /// An identifier of what the job deploys, if the job is a deployment (one that applies states
+    /// and waits for offline minions). A newer deployment of the same scope supersedes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) scope: Option<String>,
 }
 
 impl JobRow {
-    /// Returns whether the job's minions start out queued, as they do in a batch or a deployment.
+    /// Returns whether the job is held back from its minions at first. That is so for a batched
+    /// job, and for a deployment, which waits for each minion's earlier deployments.
     pub(crate) fn queues_minions(&self) -> bool {
         self.batch_policy.is_some() || self.scope.is_some()
     }
@@ -72,7 +73,8 @@ pub(crate) struct JobEndRow {
     pub(crate) done: LogicalTime,
     /// The number of minions that have returned, including late returns.
     pub(crate) returned: u32,
-    /// The reason why the job was ended early for minions that had not accepted it, if it was.
+    /// The reason why the job was ended early (a kill or `failhard`), or `None` if it ran its
+    /// course.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ending: Option<EndReason>,
 }
@@ -184,8 +186,8 @@ pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: JobEndRow) {
     overlay.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
 }
 
-/// Returns the range of keys that covers the jobs `first` to `last` inclusive, in any table whose
-/// keys begin with a jid.
+/// Returns the range of row keys that covers the jobs `first` to `last` inclusive, in any table
+/// whose row keys begin with a jid.
 pub(crate) fn span(first: JobId, last: JobId) -> KeyRange {
     KeyRange { start: key(first).into(), end: KeyRange::prefix(key(last)).end }
 }
@@ -198,12 +200,13 @@ pub(crate) fn purge_run(overlay: &mut Overlay, first: JobId, last: JobId) {
     }
 }
 
-/// Encodes a job and a minion as the timeline subject that identifies the minion's batch slot.
+/// Encodes a jid and a minion's number as the identifier of a timer for that minion's slot in a
+/// batched job.
 pub(crate) fn slot_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes()].concat()
 }
 
-/// Parses a timeline subject that consists of only a jid.
+/// Parses `subject`, the identifier stored with a timer, as a jid.
 ///
 /// Fails with [`StoreError::Corrupt`] if the subject is malformed.
 pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
@@ -211,7 +214,7 @@ pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
     JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the timeline", error))
 }
 
-/// Parses a timeline subject built by [`slot_subject`] into the jid and the minion's ordinal.
+/// Parses a timer's identifier, built by [`slot_subject`], into the jid and the minion's number.
 ///
 /// Fails with [`StoreError::Corrupt`] if the subject is malformed.
 pub(crate) fn parse_slot_subject(subject: &[u8]) -> Result<(JobId, Ordinal), StoreError> {
@@ -242,8 +245,9 @@ pub(crate) fn progress(
     row.map(|row| parse_progress(&row)).transpose()
 }
 
-/// Returns the stored progress of a job's minions, ordered by ordinal. A targeted minion without a
-/// row is waiting, or queued if the job is a batch or a deployment.
+/// Returns the stored progress of a job's minions, ordered by minion number. A targeted minion
+/// without a row is still in its initial state: queued if the job is a batch or a deployment, and
+/// waiting otherwise.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn progress_of(
@@ -312,10 +316,11 @@ fn decode_progress(code: u8) -> Option<Progress> {
 /// none.
 pub(crate) type PurgedJobRange = Option<(JobId, JobId)>;
 
-/// Extends the jid range `freed` so that it also covers `run`, a range of newly deleted jobs.
-pub(crate) fn widen(freed: &mut PurgedJobRange, run: (JobId, JobId)) {
-    let (first, last) = freed.unwrap_or(run);
-    *freed = Some((first.min(run.0), last.max(run.1)));
+/// Extends the jid range `purged` so that it also covers `range`, the first and last of some newly
+/// deleted jobs.
+pub(crate) fn widen(purged: &mut PurgedJobRange, range: (JobId, JobId)) {
+    let (first, last) = purged.unwrap_or(range);
+    *purged = Some((first.min(range.0), last.max(range.1)));
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ pub(crate) fn all(read: &impl Read) -> Result<Vec<KeyRecord>, StoreError> {
 }
 
 /// Returns the bytes that identify a denied minion key, both in its row key (after the shard
-/// prefix) and in the timeline.
+/// prefix) and in its expiry timer.
 pub(crate) fn denied_subject(minion: &MinionId, fingerprint: &Fingerprint) -> Vec<u8> {
     [minion.as_str().as_bytes(), &[0], &fingerprint.0].concat()
 }

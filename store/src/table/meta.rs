@@ -16,14 +16,16 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the row with the last applied log index, a `u64`.
 pub(crate) const APPLIED: &str = "applied";
-/// The name of the row with the cluster's feature level, a `u64`. The row is absent at the first
-/// level.
+/// The name of the row with the cluster's feature level (which features all masters must support),
+/// a `u64`. The row is absent at the first level.
 pub(crate) const LEVEL: &str = "level";
-/// The name of the row with the state's 32-byte chain hash. See [`crate::table::chain`].
+/// The name of the row with the 32-byte running hash of all state changes, which replicas compare.
+/// See [`crate::table::chain`].
 pub(crate) const CHAIN: &str = "chain";
-/// The name of the row with the samples of the chain hash at recent log entries.
+/// The name of the row with the samples of the running state hash at recent log entries.
 pub(crate) const CHECKS: &str = "checks";
-/// The name of the row with the scrub's position: the index of a table and the next key to read.
+/// The name of the row that records where the periodic hashing of all rows (the scrub) continues:
+/// the index of a table and the next row key to read.
 pub(crate) const SCRUB: &str = "patrol";
 /// The name of the row with the last applied Raft position, as the consensus layer encoded it.
 pub(crate) const POSITION: &str = "position";
@@ -31,7 +33,7 @@ pub(crate) const POSITION: &str = "position";
 pub(crate) const MEMBERSHIP: &str = "membership";
 /// The name of the row with the logical time, a `u64` of microseconds since the Unix epoch.
 pub(crate) const TIME: &str = "time";
-/// The name of the row with the next unassigned minion ordinal, a `u64`.
+/// The name of the row with the next unassigned minion ordinal (numeric id), a `u64`.
 pub(crate) const NEXT_ORDINAL: &str = "next_ordinal";
 /// The name of the row with the next unassigned master id, a `u64`.
 pub(crate) const NEXT_MASTER: &str = "next_master";
@@ -53,8 +55,8 @@ const PLAN: &str = "plan";
 pub(crate) struct CaRow {
     pub(crate) cluster: ClusterId,
     pub(crate) public_key: PublicKey,
-    /// A value encrypted with the current state secret. A master checks its copy of the secret by
-    /// decrypting this value.
+    /// A value encrypted with the current version of the secret that all masters share. A master
+    /// checks its copy of the secret by decrypting this value.
     #[serde(with = "serde_bytes")]
     pub(crate) secret_check: Vec<u8>,
     pub(crate) certificate_pem: String,
@@ -215,8 +217,8 @@ pub(crate) fn put_master_list(overlay: &mut Overlay, master_list: &Signed<Master
     );
 }
 
-/// Returns the rotation status of the state secret. In a cluster that has never rotated it, the
-/// epoch is 0 and no rotation is due.
+/// Returns the rotation status of the secret that all masters share. In a cluster that has never
+/// rotated it, the version number (epoch) is 0 and no rotation is due.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn secrets(read: &impl Read) -> Result<SecretsRow, StoreError> {

@@ -35,8 +35,8 @@ pub(crate) fn get(
     super::get(read, Table::Mine, &key(ordinal, function))
 }
 
-/// Returns the stamp of a minion's mine value for `function`, without decoding the value. Returns
-/// `None` if there is no row.
+/// Returns the stamp (the version assigned by the minion) of a minion's mine value for `function`,
+/// without decoding the value. Returns `None` if there is no row.
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn stamp(
@@ -55,7 +55,8 @@ pub(crate) fn stamp(
     Ok(super::get::<Stamped>(read, Table::Mine, &key(ordinal, function))?.map(|row| row.stamp))
 }
 
-/// Encodes a mine row for [`put`] without cloning `value`. `None` gives a tombstone.
+/// Encodes a mine row for [`put`] without cloning `value`. `None` gives a tombstone, which marks
+/// the value as deleted.
 pub(crate) fn encode(stamp: MineStamp, value: Option<&Value>) -> Vec<u8> {
     saltern_wire::codec::encode_as::<MineRow>(&MineRow { stamp, value })
 }

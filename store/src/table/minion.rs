@@ -8,7 +8,7 @@ use saltern_wire::codec::Encoded;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// The minion to which an ordinal was assigned.
+/// The minion to which an ordinal (a permanent numeric id) was assigned.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct MinionRow {
     pub(crate) minion: MinionId,
@@ -24,7 +24,8 @@ pub(crate) fn put(overlay: &mut Overlay, ordinal: Ordinal, row: &MinionRow) {
     overlay.put(Table::Minions, super::key(&[&ordinal.0.to_be_bytes()]), saltern_wire::encode(row));
 }
 
-/// Returns every ordinal that was ever assigned with its minion id, in ascending order.
+/// Returns every minion ordinal (numeric id) that was ever assigned with its minion id, in
+/// ascending order.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn all(read: &impl Read) -> Result<Vec<(Ordinal, MinionId)>, StoreError> {

@@ -41,7 +41,7 @@ use crate::kv::{Key, Table};
 use crate::table::overlay::Read;
 use saltern_wire::codec::Encoded;
 
-/// The shard number that prefixes every key. There is only one shard so far.
+/// The shard number that prefixes every row key. There is only one shard so far.
 const SHARD: [u8; 2] = 0u16.to_be_bytes();
 
 /// Builds a row key from the shard prefix followed by `parts`.
@@ -53,7 +53,8 @@ pub(crate) fn key(parts: &[&[u8]]) -> Key {
     key
 }
 
-/// Returns the subject of `key`, which is everything after the shard prefix.
+/// Returns the part of the row key `key` that follows the shard prefix. This part is called the
+/// subject.
 pub(crate) fn subject(key: &[u8]) -> &[u8] {
     key.get(SHARD.len()..).unwrap_or_default()
 }
@@ -78,7 +79,7 @@ pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreErr
     })
 }
 
-/// Returns the corruption error for a malformed key in `table`.
+/// Returns the corruption error for a malformed row key in `table`.
 pub(crate) fn bad_key(table: Table) -> StoreError {
     StoreError::corrupt(format!("a key of the table {}", table.name()), "it has the wrong shape")
 }
@@ -88,7 +89,7 @@ pub(crate) fn log_key(index: u64) -> Key {
     key(&[&index.to_be_bytes()])
 }
 
-/// Returns a key that is greater than the key of every log entry.
+/// Returns a row key that is greater than the row key of every Raft log entry.
 pub(crate) fn log_end() -> Key {
     key(&[&[u8::MAX; 9]])
 }

@@ -72,7 +72,8 @@ impl Read for Arc<dyn Kv> {
 /// The key and the new value of a changed row. A value of `None` marks a deleted row.
 type BufferedRow<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// The buffered row changes of one apply call, layered over the stored tables.
+/// The buffered row changes of a group of log entries that are applied together, layered over the
+/// stored tables.
 ///
 /// Rows are written in key order, so the resulting batch does not depend on the order in which
 /// different rows were changed.
@@ -80,7 +81,7 @@ pub(crate) struct Overlay {
     base: Arc<dyn Kv>,
     /// The running hash of the changes that the current log entry has made.
     pub(crate) trace: ChangeHasher,
-    /// The times at which scans of the timeline can start, for each kind of timer.
+    /// The times at which scans of the table of timers can start, for each kind of timer.
     pub(crate) horizons: Horizons,
     /// The changed rows of each table. `None` marks a deleted row.
     rows: BTreeMap<Table, BTreeMap<Key, Option<Vec<u8>>>>,
@@ -116,8 +117,8 @@ impl Overlay {
         self.deleted_ranges.push((table, span));
     }
 
-    /// Converts the buffered changes into a batch. Range deletions come first, followed by the
-    /// changed rows in key order.
+    /// Converts the buffered changes into a write batch. Range deletions come first, followed by
+    /// the changed rows in key order.
     pub(crate) fn into_batch(self) -> Batch {
         let mut batch = Batch::default();
         for (table, span) in self.deleted_ranges {
@@ -183,6 +184,8 @@ impl Read for Overlay {
         self.base.get(table, key)
     }
 
+    /// Calls `visit` with each row of `table` in `span`, as if the buffered changes had been
+    /// written to the underlying store. A buffered change of `None` is a deletion.
     fn visit(
         &self,
         table: Table,
@@ -252,6 +255,8 @@ mod tests {
         rows.into_iter().map(|(key, _)| key[0]).collect()
     }
 
+    /// Checks that an overlay, which buffers the changes of a transaction, shows them merged with
+    /// the stored rows.
     #[test]
     fn reads_see_base_and_changes_as_one() {
         let kv = MemoryEngine::new().open_state(Path::new("state")).expect("opens");

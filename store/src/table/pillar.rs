@@ -12,11 +12,11 @@ use saltern_wire::pillar::Labels;
 use saltern_wire::{LogicalTime, Ordinal};
 use serde::{Deserialize, Serialize};
 
-/// The tag byte with which the keys of label rows begin, after the shard prefix.
+/// The tag byte with which the row keys of minion labels begin, after the shard prefix.
 const LABELS: u8 = b'l';
-/// The tag byte with which the keys of secrets begin.
+/// The tag byte with which the row keys of pillar secrets begin, after the shard prefix.
 const SECRET: u8 = b's';
-/// The tag byte that is the key of the row with the time of the last change to a secret.
+/// The tag byte that forms the key of the row with the time of the last change to a pillar secret.
 const CHANGED: u8 = b'c';
 
 #[derive(Serialize, Deserialize)]

@@ -42,14 +42,14 @@ impl Encoded for RequestRow {
 ///
 /// Fails if the row cannot be read or decoded.
 pub(crate) fn get(read: &impl Read, request: RequestId) -> Result<Option<RequestRow>, StoreError> {
-    let mut found: Option<RequestRow> =
+    let mut stored: Option<RequestRow> =
         super::get(read, Table::Requests, &super::key(&[request.as_bytes()]))?;
-    if let Some(row) = &mut found
+    if let Some(row) = &mut stored
         && row.digest != request.digest()
     {
         row.answer = StoredResponse::Whole(Err(CommandError::RequestIdReused));
     }
-    Ok(found)
+    Ok(stored)
 }
 
 pub(crate) fn put(overlay: &mut Overlay, request: RequestId, row: &RequestRow) {

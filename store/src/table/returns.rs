@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 /// This covers its timer and the storage engine's indexes.
 const ORPHAN_OVERHEAD: u64 = 256;
 
-/// A complete return, or one part of a return that is stored as an orphan or a conflict.
+/// A complete job return, or one part of a return that is stored separately because its job is
+/// unknown or it conflicts with an earlier return.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReturnRow {
     /// The BLAKE3 hash of the complete return, as the minion sent it.
@@ -63,8 +64,8 @@ fn part_key(jid: JobId, ordinal: Ordinal, part: u16) -> Key {
     super::key(&[&jid.to_bytes(), &ordinal.0.to_be_bytes(), &part.to_be_bytes()])
 }
 
-/// Returns the key, without the shard prefix, of one part of a return in the table of conflicts or
-/// orphans.
+/// Returns the row key, without the shard prefix, of one part of a return in the table of
+/// conflicting returns or of orphans (returns for unknown jobs).
 pub(crate) fn piece_subject(jid: JobId, ordinal: Ordinal, digest: &[u8; 32], part: u16) -> Vec<u8> {
     [jid.to_bytes().as_slice(), &ordinal.0.to_be_bytes(), digest, &part.to_be_bytes()].concat()
 }
@@ -155,20 +156,20 @@ pub(crate) fn assembly(
 ///
 /// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn incomplete(read: &impl Read, jid: JobId) -> Result<RoaringBitmap, StoreError> {
-    let mut found = RoaringBitmap::new();
+    let mut ordinals = RoaringBitmap::new();
     let mut span = KeyRange::prefix(super::key(&[&jid.to_bytes()]));
     loop {
         let Some((first, _)) = read.scan(Table::Parts, &span, Direction::Forward, 1)?.pop() else {
-            return Ok(found);
+            return Ok(ordinals);
         };
 
-        // An incomplete return has an assembly row, which sorts before its parts. Reading the first
-        // row of each minion is therefore enough.
+        // An incomplete return has a row that tracks its progress, which sorts before its parts.
+        // Reading the first row of each minion is therefore enough.
         let ordinal = super::job::ordinal_of(Table::Parts, &first)?;
         if *first == *key(jid, ordinal) {
-            found.insert(ordinal.0);
+            ordinals.insert(ordinal.0);
         }
-        let Some(next) = ordinal.0.checked_add(1) else { return Ok(found) };
+        let Some(next) = ordinal.0.checked_add(1) else { return Ok(ordinals) };
         span.start = key(jid, Ordinal(next)).into();
     }
 }
@@ -224,8 +225,9 @@ pub(crate) fn count_conflicts(
         .len())
 }
 
-/// Returns the size in bytes of the row `subject` in `table`, which is the table of conflicts or
-/// orphans. Returns `None` if there is no such row.
+/// Returns the size in bytes of a row in `table`, which holds either conflicting returns or returns
+/// for unknown jobs. `subject` is the row key without the shard prefix. Returns `None` if there is
+/// no such row.
 ///
 /// Fails if the table cannot be read.
 pub(crate) fn piece_bytes(
@@ -245,7 +247,8 @@ pub(crate) fn orphan_cost(read: &impl Read, subject: &[u8]) -> Result<u64, Store
         .map_or(0, |bytes| bytes as u64 + ORPHAN_OVERHEAD))
 }
 
-/// Returns the ordinal of the minion that sent the orphaned return identified by `subject`.
+/// Returns the number of the minion that sent a return for an unknown job. `subject` is that
+/// return's row key without the shard prefix.
 ///
 /// Fails if `subject` is malformed.
 pub(crate) fn orphan_sender(subject: &[u8]) -> Result<Ordinal, StoreError> {
@@ -254,7 +257,7 @@ pub(crate) fn orphan_sender(subject: &[u8]) -> Result<Ordinal, StoreError> {
 
 /// Returns the space that each minion's orphans (returns for unknown jobs) take, in bytes.
 ///
-/// Fails if the timeline or the orphans cannot be read.
+/// Fails if the orphans or their expiry timers cannot be read.
 pub(crate) fn orphans_bytes_by(read: &impl Read) -> Result<BTreeMap<Ordinal, u64>, StoreError> {
     let mut bytes_by_minion = BTreeMap::new();
     for (_, subject) in timeline::all(read, TimerKind::Orphan)? {
@@ -272,8 +275,9 @@ pub(crate) fn delete_piece(overlay: &mut Overlay, table: Table, subject: &[u8]) 
     overlay.delete(table, super::key(&[subject]));
 }
 
-/// Returns up to `limit` stored parts for the job `jid` from `table`, which is the table of
-/// conflicts or orphans. Each item is the minion's ordinal, the part's number and the row.
+/// Returns up to `limit` stored return parts for the job `jid` from `table`, which holds either
+/// conflicting returns or returns for unknown jobs. Each item is the minion's number, the part's
+/// number and the row.
 ///
 /// Fails if a row cannot be read or decoded.
 pub(crate) fn pieces(

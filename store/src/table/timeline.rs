@@ -13,48 +13,51 @@ use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::LogicalTime;
 
-/// The kind of a timer in the timeline. Each kind has a persisted code, so kinds may be added but
-/// never renumbered.
+/// The kind of a timer in the replicated state. A timer consists of a kind, a time and a subject,
+/// which identifies the item that expires.
+///
+/// Each kind has a persisted code, so kinds may be added but never renumbered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimerKind {
-    /// The expiry of a pending minion key, counted from its submission. The subject is the minion
-    /// id.
+    /// The expiry of a pending minion key, counted from its submission. The timer is identified by
+    /// the minion id.
     PendingKey,
-    /// The expiry of a denied minion key, counted from its submission. The subject is built by
+    /// The expiry of a denied minion key, counted from its submission. The timer is identified by
     /// [`super::key::denied_subject`].
     DeniedKey,
-    /// The deadline by which minions must accept an open job. The subject is the jid.
+    /// The deadline by which minions must accept an open job. The timer is identified by the jid.
     AcceptDeadline,
-    /// The deletion of a finished job, counted from when it finished. The subject is the jid.
+    /// The deletion of a finished job, counted from when it finished. The timer is identified by
+    /// the jid.
     Retention,
-    /// The deletion of a stored response, counted from when its request was applied. The subject is
-    /// the request id.
+    /// The deletion of a stored response, counted from when its request was applied. The timer is
+    /// identified by the request id.
     Request,
-    /// The deletion of a return for an unknown job, counted from when it was recorded. The subject
-    /// is built by [`super::returns::piece_subject`].
+    /// The deletion of a return for an unknown job, counted from when it was recorded. The timer is
+    /// identified by [`super::returns::piece_subject`].
     Orphan,
-    /// The expiry of a join token. The subject is the hash of the token's secret.
+    /// The expiry of a join token. The timer is identified by the hash of the token's secret.
     JoinToken,
-    /// The deadline by which a minion with a batch slot must accept the job. The subject is built
-    /// by [`super::job::slot_subject`].
+    /// The deadline by which a minion that was offered a batched job must accept it. The timer is
+    /// identified by [`super::job::slot_subject`].
     SlotTimeout,
-    /// The end of a batch slot's cooldown, after its minion has finished. The subject is built by
-    /// [`super::job::slot_subject`].
+    /// The end of a batched job's `batch_wait`, after a minion has finished. The timer is
+    /// identified by [`super::job::slot_subject`].
     SlotCooldown,
-    /// Work on an open job that exceeded one command's budget and was deferred to a tick. The
-    /// subject is the jid.
+    /// Work on an open job that was too much for one command and was deferred to the next periodic
+    /// `Tick` command. The timer is identified by the jid.
     DeferredStep,
-    /// The expiry of an API token. The subject is the token's id.
+    /// The expiry of an API token. The timer is identified by the token's id.
     ApiToken,
-    /// The time at which a signed-out web UI session would have expired. The subject is the
-    /// session's id.
+    /// The time at which a signed-out web UI session would have expired. The timer is identified by
+    /// the session's id.
     Session,
-    /// The expiry of an enrolment token. The subject is the token's id.
+    /// The expiry of a token for enrolling minions. The timer is identified by the token's id.
     Enrolment,
 }
 
 impl TimerKind {
-    /// All kinds of timers, in the order in which a tick handles them.
+    /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
     pub(crate) const ALL: [Self; 13] = [
         Self::PendingKey,
         Self::DeniedKey,
@@ -71,7 +74,7 @@ impl TimerKind {
         Self::Enrolment,
     ];
 
-    /// Returns the code that represents this kind in stored keys.
+    /// Returns the code that represents this kind of timer in row keys.
     pub(crate) fn code(self) -> u8 {
         match self {
             Self::PendingKey => 1,
@@ -93,8 +96,8 @@ impl TimerKind {
 
 /// A lower bound on the time of the earliest timer, for each kind of timer.
 ///
-/// Scans of the timeline start at this bound, to skip deleted rows. The bounds are only a hint.
-/// They are never stored, and the result of a scan does not depend on them.
+/// Scans of the table of timers start at this bound, to skip deleted rows. The bounds are only a
+/// hint. They are never stored, and the result of a scan does not depend on them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Horizons([LogicalTime; TimerKind::ALL.len()]);
 
@@ -135,7 +138,7 @@ fn key(kind: TimerKind, time: LogicalTime, subject: &[u8]) -> Key {
     super::key(&[&[kind.code()], &time.unix_micros().to_be_bytes(), subject])
 }
 
-/// Adds a timer of the kind `kind` for `subject` at `time`.
+/// Adds a timer of the kind `kind` at `time`. `subject` is the encoded id of the item that expires.
 pub(crate) fn put(overlay: &mut Overlay, kind: TimerKind, time: LogicalTime, subject: &[u8]) {
     overlay.horizons.include(kind, time);
     overlay.put(Table::Timeline, key(kind, time, subject), []);
@@ -145,7 +148,8 @@ pub(crate) fn delete(overlay: &mut Overlay, kind: TimerKind, time: LogicalTime, 
     overlay.delete(Table::Timeline, key(kind, time, subject));
 }
 
-/// Returns whether the timeline has a timer with this kind, time and subject.
+/// Returns whether there is a timer with this kind and time for the item whose encoded id is
+/// `subject`.
 ///
 /// Fails if the table cannot be read.
 pub(crate) fn has(
@@ -157,7 +161,7 @@ pub(crate) fn has(
     Ok(read.get(Table::Timeline, &key(kind, time, subject))?.is_some())
 }
 
-/// Returns the range of timeline keys that holds the retention timers of finished jobs.
+/// Returns the range of row keys that holds the timers for deleting finished jobs.
 pub(crate) fn span_of_retention() -> KeyRange {
     KeyRange::prefix(super::key(&[&[TimerKind::Retention.code()]]))
 }
@@ -176,7 +180,8 @@ pub(crate) fn delete_upto(
     );
 }
 
-/// Returns the time and subject of every timer of the kind `kind`, earliest first.
+/// Returns the time and subject (the encoded id of the expiring item) of every timer of the kind
+/// `kind`, earliest first.
 ///
 /// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn all(
@@ -186,7 +191,8 @@ pub(crate) fn all(
     first(read, &Horizons::default(), kind, usize::MAX)
 }
 
-/// Returns the time and subject of the earliest `limit` timers of the kind `kind`.
+/// Returns the time and subject (the encoded id of the expiring item) of the earliest `limit`
+/// timers of the kind `kind`. `horizons` says where the scan can start.
 ///
 /// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn first(
@@ -198,8 +204,8 @@ pub(crate) fn first(
     upto(read, horizons, kind, LogicalTime::from_unix_micros(u64::MAX - 1), limit)
 }
 
-/// Returns the time and subject of the earliest `limit` timers of the kind `kind` whose time is at
-/// most `end`.
+/// Returns the time and subject (the encoded id of the expiring item) of the earliest `limit`
+/// timers of the kind `kind` whose time is at most `end`. `horizons` says where the scan can start.
 ///
 /// Fails if the table cannot be read or has a malformed key.
 pub(crate) fn upto(

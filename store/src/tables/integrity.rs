@@ -15,8 +15,8 @@ impl Tables {
         Self::hash_samples_of(&self.live())
     }
 
-    /// Returns the recent samples of the chain hash without blocking, or `None` while entries are
-    /// being applied.
+    /// Returns the recent samples of the running hash of all changes without blocking, or `None`
+    /// while entries are being applied.
     pub fn try_hash_samples(&self) -> Option<Vec<HashSample>> {
         self.try_live().as_deref().map(Self::hash_samples_of)
     }

@@ -41,11 +41,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// The name of the file that records which instance directory is live.
+/// The name of the file that records which numbered directory holds the live database.
 pub(crate) const CURRENT: &str = "CURRENT";
-/// The prefix of an instance directory's name. The instance number follows it.
+/// The prefix of a database directory's name. A number follows it, which rises with each installed
+/// snapshot.
 pub(crate) const INSTANCE_DIR_PREFIX: &str = "state-";
-/// The number of the first instance directory of a new store.
+/// The number in the name of a new store's first database directory.
 pub(crate) const FIRST_INSTANCE: u64 = 1;
 
 /// A committed entry of the Raft log, ready to be applied.
@@ -104,7 +105,7 @@ pub struct Tables {
     /// Writers take it exclusively before they lock `live`. Readers share it when several reads
     /// must see the same log index.
     advance_lock: RwLock<()>,
-    /// A lock that is held while the live instance is copied or replaced.
+    /// A lock that is held while the live database is copied or replaced.
     swap_lock: Mutex<()>,
     /// A lock-free copy of the applied index, time and feature level in `live`, for frequent
     /// callers that must not wait while entries are applied.
@@ -133,8 +134,8 @@ impl LatestApplied {
     }
 }
 
-/// The live key-value instance and its in-memory index. Installing a snapshot replaces both
-/// together.
+/// The live key-value database and the in-memory index of its rows. Installing a snapshot replaces
+/// both together.
 pub(crate) struct LiveInstance {
     pub(crate) kv: Arc<dyn Kv>,
     pub(crate) index: Index,
@@ -158,8 +159,8 @@ impl Tables {
         health: StoreHealth,
     ) -> Result<Arc<Self>, StoreError> {
         let live = health.inspect_result(Self::open_live(engine.as_ref(), dir))?;
-        let newest = LatestApplied::default();
-        newest.set(&live.index);
+        let latest = LatestApplied::default();
+        latest.set(&live.index);
 
         let kv = RwLock::new(Arc::clone(&live.kv));
         Ok(Arc::new(Self {
@@ -168,13 +169,14 @@ impl Tables {
             live: RwLock::new(live),
             advance_lock: RwLock::default(),
             swap_lock: Mutex::default(),
-            latest: newest,
+            latest,
             kv,
             health,
         }))
     }
 
-    /// Opens the instance that the `CURRENT` file in `dir` names, and removes all other instances.
+    /// Opens the database that the `CURRENT` file in `dir` names, and removes all other database
+    /// directories.
     fn open_live(engine: &dyn Engine, dir: &Path) -> Result<LiveInstance, StoreError> {
         engine.make_dir(dir)?;
         let number = match read_current(engine, dir)? {
@@ -222,8 +224,8 @@ impl Tables {
     }
 
     /// Returns whether applying `items` now is expected to take time only in proportion to their
-    /// size. That is so if no entry is a tick (which runs expiry and retention) and no reader holds
-    /// a lock.
+    /// size. That is so if no entry is a periodic `Tick` command (which runs expiry and retention)
+    /// and no reader holds a lock.
     pub fn applies_promptly(&self, items: &[CommittedEntry]) -> bool {
         !items.iter().any(CommittedEntry::is_tick)
             && self.advance_lock.try_write().is_some()
@@ -255,7 +257,7 @@ impl Tables {
     pub fn report_undecodable_entry(&self, index: u64, error: &CodecError) -> StoreError {
         let what = format!("log entry {index}");
         let known = format!("the commands of feature level {LEVEL}");
-        let refused = match error {
+        let store_error = match error {
             CodecError::Newer { found, known } => NewerVersionError::format(what, *found, *known),
             CodecError::Short
             | CodecError::Kind { .. }
@@ -267,9 +269,9 @@ impl Tables {
             ),
         };
 
-        let refused = StoreError::from(refused);
-        self.report_to_health(&refused);
-        refused
+        let store_error = StoreError::from(store_error);
+        self.report_to_health(&store_error);
+        store_error
     }
 
     /// Returns the encoded log id of the last applied entry, or `None` before the first entry.
@@ -292,7 +294,8 @@ impl Tables {
         LogicalTime::from_unix_micros(self.latest.time_us.load(Ordering::Acquire))
     }
 
-    /// Returns the cluster's feature level.
+    /// Returns the cluster's feature level, which determines the features that all masters must
+    /// support.
     pub fn level(&self) -> u32 {
         self.latest.level.load(Ordering::Acquire)
     }
@@ -308,8 +311,8 @@ impl Tables {
     /// Returns the engine's write pressure, which shows whether it keeps up with the applied
     /// entries.
     ///
-    /// Does not wait while entries are applied. The figures may be those of an instance that is
-    /// about to be replaced.
+    /// Does not wait while entries are applied. The result may describe a database that a snapshot
+    /// is about to replace.
     pub fn pressure(&self) -> WritePressure {
         let kv = Arc::clone(&self.kv.read());
         kv.pressure()
@@ -336,13 +339,16 @@ impl Tables {
         self.health.inspect_result(kv.checkpoint(into))
     }
 
-    /// Replaces all tables with the checkpoint in the directory `from`.
+    /// Replaces all tables with the checkpoint in the directory `from`. Each instance of the tables
+    /// has a numbered subdirectory, and the file `CURRENT` names the live one.
     ///
     /// Fails with `Corrupt` if the checkpoint is not at the log position `expected`.
     pub(crate) fn install(&self, from: &Path, expected: &Position) -> Result<(), StoreError> {
         let number = self.live().number + 1;
         let subdir = self.dir.join(dir_name(number));
         self.engine.clone_dir(from, &subdir)?;
+
+        // Tests can switch on this deliberate bug to prove that they detect it.
         if planted::is(Planted::SnapshotWithoutRejectedKeys) {
             delete_rejected_keys(&self.engine.open_state(&subdir)?)?;
         }
@@ -353,11 +359,11 @@ impl Tables {
             &self.dir,
             number,
         ))?;
-        let found = next.position();
-        if found != *expected {
+        let actual = next.position();
+        if actual != *expected {
             let reason = format!(
                 "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
-                found.applied, found.chain, expected.applied, expected.chain
+                actual.applied, actual.chain, expected.applied, expected.chain
             );
             let error = StoreError::corrupt("the snapshot to be installed", reason);
             return self.health.inspect_result(Err(error));
@@ -393,7 +399,7 @@ impl Tables {
         self.health.record_bad_data(error);
     }
 
-    /// Runs `read` on the live instance, and reports any corruption that it finds to the store's
+    /// Runs `read` on the live database, and reports any corruption that it finds to the store's
     /// health.
     ///
     /// Once corruption has been reported, every call fails with `Broken`, so that bad data is never
@@ -413,12 +419,12 @@ impl Tables {
         &self.health
     }
 
-    /// Locks the live instance and its in-memory index for reading.
+    /// Locks the live database and its in-memory index for reading.
     pub(crate) fn live(&self) -> RwLockReadGuard<'_, LiveInstance> {
         self.live.read()
     }
 
-    /// Locks the live instance for reading, or returns `None` if another thread is changing it.
+    /// Locks the live database for reading, or returns `None` if another thread is changing it.
     pub(crate) fn try_live(&self) -> Option<RwLockReadGuard<'_, LiveInstance>> {
         self.live.try_read()
     }
@@ -450,7 +456,7 @@ impl Position {
 
 /// Deletes the rejected minion keys from a snapshot that is about to be installed.
 ///
-/// This is a planted bug, which tests switch on to prove that the checkers catch it.
+/// This is a deliberate bug, which tests switch on to prove that they detect it.
 fn delete_rejected_keys(kv: &Arc<dyn Kv>) -> Result<(), StoreError> {
     let mut batch = Batch::default();
     for record in
@@ -502,13 +508,13 @@ pub(crate) fn dir_name(number: u64) -> String {
     format!("{INSTANCE_DIR_PREFIX}{number}")
 }
 
-/// Returns the corruption error for a live instance directory `subdir` that is missing from `dir`.
+/// Returns the corruption error for the live database directory `subdir` being missing from `dir`.
 pub(crate) fn missing_instance_error(dir: &Path, subdir: &str) -> StoreError {
     StoreError::corrupt(format!("the state in {}", dir.display()), format!("{subdir} is missing"))
 }
 
-/// Returns the corruption error for a `dir` that has the instance directory `subdir` but no
-/// `CURRENT` file.
+/// Returns the corruption error for a `dir` that has the database directory `subdir`, but no
+/// `CURRENT` file to say which directory is live.
 pub(crate) fn missing_current_error(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
     StoreError::corrupt(
@@ -517,15 +523,15 @@ pub(crate) fn missing_current_error(dir: &Path, subdir: &str) -> StoreError {
     )
 }
 
-/// Returns the content of the `CURRENT` file for instance `number`: the directory's name and a
-/// checksum, which reveals a corrupted digit.
+/// Returns the content of the `CURRENT` file that marks database directory `number` as live: the
+/// directory's name and a checksum, which reveals a corrupted digit.
 pub(crate) fn current_text(number: u64) -> String {
     let name = dir_name(number);
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes()))
 }
 
-/// Returns the number of the live instance from the `CURRENT` file in `dir`, or `None` if there is
-/// no such file. Fails with `Corrupt` if the file's content is invalid.
+/// Returns the number of the live database directory from the `CURRENT` file in `dir`, or `None` if
+/// there is no such file. Fails with `Corrupt` if the file's content is invalid.
 pub(crate) fn read_current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64>, StoreError> {
     let path = dir.join(CURRENT);
     if engine.file_len(&path)?.is_none() {
@@ -545,10 +551,11 @@ pub(crate) fn read_current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64
     }
 }
 
-/// Creates the `CURRENT` file of a new store, and returns the number of its first instance.
+/// Creates a new store's `CURRENT` file, which names the live database directory, and returns that
+/// directory's number.
 ///
-/// Fails with `Corrupt` if an instance directory already exists, because `CURRENT` is always
-/// created before the first directory.
+/// Fails with `Corrupt` if a database directory already exists, because `CURRENT` is always created
+/// before the first directory.
 fn create_current(engine: &dyn Engine, dir: &Path) -> Result<u64, StoreError> {
     if let Some(name) =
         engine.list(dir)?.into_iter().find(|name| name.starts_with(INSTANCE_DIR_PREFIX))
@@ -629,6 +636,7 @@ fn apply_entry(
         }
     };
 
+    // Fold the entry's changes into the hash that replicas compare, and advance the position.
     tx.index.chain.advance(item.index, &mut tx.overlay.trace, item.is_tick());
     tx.index.applied = item.index;
     tx.index.position = Some(item.position.clone());

@@ -13,12 +13,12 @@ use crate::tables::Tables;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// The purged jobs of one instance whose disk space has not been reclaimed yet.
+/// The purged jobs whose disk space in the live database has not been reclaimed yet.
 #[derive(Debug, Default)]
 pub(crate) struct PendingReclaim {
     /// The range of jobs that were purged since space was last reclaimed.
     freed: PurgedJobRange,
-    /// Whether space has been reclaimed at least once since the instance was opened.
+    /// Whether space has been reclaimed at least once since the database was opened.
     has_run: bool,
 }
 
@@ -76,7 +76,8 @@ impl Tables {
     }
 }
 
-/// Returns the range of all keys below the oldest stored job, or of all keys if no job is stored.
+/// Returns the range of all row keys below the oldest stored job, or of all row keys if no job is
+/// stored.
 fn range_before_oldest_job(kv: &Arc<dyn Kv>) -> Result<KeyRange, StoreError> {
     let mut first = None;
     kv.visit(Table::Jobs, &KeyRange::all(), Direction::Forward, &mut |key, _| {

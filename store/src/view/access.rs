@@ -21,7 +21,7 @@ pub struct StoredToken {
 
 impl Tables {
     /// Returns the API token `id`, if it exists. The token may have expired, because expired tokens
-    /// are only deleted by the next tick.
+    /// are only deleted periodically.
     pub fn token(&self, id: TokenId) -> Option<StoredToken> {
         let live = self.live();
         let row = live.index.access.get(&id)?;

@@ -53,9 +53,9 @@ impl Tables {
 
             let mut entries = Vec::new();
             let mut scanned = 0;
-            let mut upto = None;
+            let mut resume_from = None;
             if first > last || limit == 0 {
-                return Ok(AuditScanPage { entries, resume_from: upto, head });
+                return Ok(AuditScanPage { entries, resume_from, head });
             }
 
             // Scan until the page is full or the scan limit is reached, and note where the next
@@ -71,11 +71,11 @@ impl Tables {
                     return ControlFlow::Continue(());
                 }
 
-                upto = (number != end).then_some(number);
+                resume_from = (number != end).then_some(number);
                 ControlFlow::Break(())
             })?;
 
-            Ok(AuditScanPage { entries, resume_from: upto, head })
+            Ok(AuditScanPage { entries, resume_from, head })
         })
     }
 }

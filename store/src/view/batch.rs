@@ -21,8 +21,8 @@ pub struct Offers {
     pub opened: LogicalTime,
     /// The time at which the job expires for minions that have not accepted it.
     pub expires: LogicalTime,
-    /// The minions' ordinals, grouped by the deadline for offering them the job. Only a batched job
-    /// can have more than one group.
+    /// The minions' ordinals (numeric ids), grouped by the deadline for offering them the job. Only
+    /// a batched job can have more than one group.
     pub groups: Vec<(LogicalTime, RoaringBitmap)>,
 }
 

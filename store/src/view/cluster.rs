@@ -18,8 +18,8 @@ use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, Ordinal, RequestI
 pub struct CertificateAuthority {
     /// The CA's public key.
     pub public_key: PublicKey,
-    /// A sealed value that only the current state secret (the key that the masters share) can open.
-    /// It is used to verify that secret.
+    /// An encrypted value that only the current version of the secret that all masters share can
+    /// decrypt. A master uses it to verify its copy of that secret.
     pub secret_check: Vec<u8>,
     /// The CA's X.509 certificate, in PEM format.
     pub certificate_pem: String,
@@ -53,7 +53,7 @@ impl JoinedMaster {
     }
 }
 
-/// The current and the desired epoch of the state secret, the key that the masters share. The
+/// The current and the desired version number (epoch) of the secret that all masters share. The
 /// secret itself is never stored in the replicated state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SecretEpochs {
@@ -95,7 +95,7 @@ impl Tables {
         })
     }
 
-    /// Returns the current and the desired epoch of the state secret, the key that the masters
+    /// Returns the current and the desired version number (epoch) of the secret that all masters
     /// share.
     ///
     /// Fails if the tables cannot be read.
@@ -106,8 +106,8 @@ impl Tables {
         })
     }
 
-    /// Returns the cryptographic commitment to the next state secret while that secret is being
-    /// distributed to the masters, and `None` otherwise.
+    /// Returns the cryptographic commitment to the next version of the secret that all masters
+    /// share, while that version is being distributed to them. Returns `None` otherwise.
     ///
     /// Fails if the tables cannot be read.
     pub fn drawn_secret(&self) -> Result<Option<crate::secret::DrawnSecret>, StoreError> {
@@ -212,10 +212,11 @@ impl Tables {
         })
     }
 
-    /// Returns the next time at which a tick would expire something: a job offer, a retained job, a
-    /// key, a token or a request id. Returns `None` if nothing is due to expire.
+    /// Returns the next time at which something expires: a job offer, a retained job, a pending or
+    /// denied minion key, a token or a request id. Returns `None` if nothing is due to expire.
     ///
-    /// An idle leader commits a tick once this time has passed.
+    /// An idle leader commits a `Tick` command, which performs the expiry, once this time has
+    /// passed.
     ///
     /// Fails if the tables cannot be read.
     pub fn next_due(&self) -> Result<Option<LogicalTime>, StoreError> {

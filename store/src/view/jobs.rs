@@ -36,12 +36,13 @@ pub struct JobRecord {
     pub opened: LogicalTime,
     /// The index of the log entry that opened the job.
     pub revision: LogIndex,
-    /// The ordinals of the minions that must return: the targets whose keys were accepted when the
-    /// job was opened.
+    /// The ordinals (numeric ids) of the minions that must return: the targets whose keys were
+    /// accepted when the job was opened.
     pub expected: RoaringBitmap,
-    /// The ordinals of the minions that have stored the job on disk and have not returned yet.
+    /// The ordinals (numeric ids) of the minions that have stored the job on disk and have not
+    /// returned yet.
     pub accepted: RoaringBitmap,
-    /// The ordinals of the minions that have returned a result, successful or not.
+    /// The ordinals (numeric ids) of the minions that have returned a result, successful or not.
     pub answered: RoaringBitmap,
     /// The time at which the last minion reached a final state, or `None` while a return is
     /// outstanding.
@@ -89,7 +90,7 @@ pub struct OutstandingJob {
 pub struct OrphanPart {
     /// The minion that sent the return.
     pub minion: MinionId,
-    /// The minion's ordinal.
+    /// The minion's numeric id.
     pub ordinal: Ordinal,
     /// The number of this part, and the total number of parts.
     pub part: (u16, u16),
@@ -111,6 +112,8 @@ impl Tables {
         self.read_checked(|live| {
             let Some(row) = job::get(&live.kv, *jid)? else { return Ok(None) };
 
+            // Collect the numbers (ordinals) of the minions that are running the job, and of those
+            // that have returned. The `bool` that each arm yields is ignored.
             let mut accepted = RoaringBitmap::new();
             let mut answered = RoaringBitmap::new();
             for (ordinal, row) in job::progress_of(&live.kv, *jid)? {
@@ -319,7 +322,7 @@ impl Tables {
         minions: &RoaringBitmap,
         scanned_max: usize,
     ) -> Result<BTreeMap<Ordinal, JobId>, StoreError> {
-        let mut found = BTreeMap::new();
+        let mut newest_jobs = BTreeMap::new();
         let mut remaining = minions.clone();
         let mut before = None;
         let mut scanned = 0;
@@ -331,18 +334,19 @@ impl Tables {
             scanned += rows.len();
 
             for (jid, row) in rows {
-                found.extend(
+                newest_jobs.extend(
                     (&remaining & &row.expected).iter().map(|ordinal| (Ordinal(ordinal), jid)),
                 );
                 remaining -= row.expected;
             }
         }
 
-        Ok(found)
+        Ok(newest_jobs)
     }
 
     /// Returns whether any open job needs frequent ticks (log entries that advance time). A
-    /// deployment that only waits for offline minions does not.
+    /// deployment, which applies states and may wait a long time for offline minions, does not
+    /// unless it was killed.
     pub fn needs_ticks(&self) -> bool {
         self.live().index.open.values().any(|open| open.scope.is_none() || open.is_killed())
     }
@@ -352,8 +356,8 @@ impl Tables {
         self.live().index.open.keys().copied().collect()
     }
 
-    /// Returns the open jobs for which the minion `ordinal` has not returned yet, oldest first.
-    /// Batched jobs in which the minion has no slot yet are left out.
+    /// Returns the open jobs for which the minion numbered `ordinal` has not returned yet, oldest
+    /// first. Batched jobs that have not been offered to the minion yet are left out.
     ///
     /// This checks every open job, but only in its in-memory bitmaps.
     pub fn open_jobs_for(&self, ordinal: Ordinal) -> Vec<OutstandingJob> {

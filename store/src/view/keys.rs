@@ -12,8 +12,8 @@ use saltern_wire::key::KeyRecord;
 use saltern_wire::{LogicalTime, MinionId, Ordinal};
 
 impl Tables {
-    /// Returns all accepted, pending and rejected keys, sorted by minion id. Denied keys are not
-    /// included.
+    /// Returns all accepted, pending and rejected minion keys, sorted by minion id. Denied keys are
+    /// not included.
     pub fn keys(&self) -> Vec<KeyRecord> {
         self.live().index.keys.values().cloned().collect()
     }
@@ -23,13 +23,13 @@ impl Tables {
         self.live().index.keys.get(minion).cloned()
     }
 
-    /// Returns the time at which two agents were found to use the key of `minion`. Returns `None`
+    /// Returns the time at which two machines were found to use the key of `minion`. Returns `None`
     /// if that never happened, or if an operator has resolved it.
     pub fn cloned_since(&self, minion: &MinionId) -> Option<LogicalTime> {
         self.live().index.keys.get(minion)?.cloned
     }
 
-    /// Counts the minions whose key was found in use by two agents, and for which no operator has
+    /// Counts the minions whose key was found in use by two machines, and for which no operator has
     /// resolved that yet.
     pub fn count_cloned(&self) -> u64 {
         self.live().index.keys.values().filter(|key| key.cloned.is_some()).count() as u64
@@ -42,7 +42,7 @@ impl Tables {
         machine::key::check_pending(&self.live().index, source)
     }
 
-    /// Returns all denied keys, sorted by minion id.
+    /// Returns all denied minion keys, sorted by minion id.
     ///
     /// Fails if the tables cannot be read.
     pub fn denied(&self) -> Result<Vec<KeyRecord>, StoreError> {
@@ -56,7 +56,8 @@ impl Tables {
         self.read_checked(|live| table::key::denied_of(&live.kv, minion))
     }
 
-    /// Returns the id of the minion with this ordinal, if its key is currently accepted.
+    /// Returns the id of the minion that has the number `ordinal`, if its key is currently
+    /// accepted.
     pub fn minion_by_ordinal(&self, ordinal: Ordinal) -> Option<MinionId> {
         let live = self.live();
         if !live.index.accepted.contains(ordinal.0) {
@@ -65,12 +66,14 @@ impl Tables {
         live.index.names.get(&ordinal).cloned()
     }
 
-    /// Returns the id of the minion that was given this ordinal, even if its key has been deleted.
+    /// Returns the id of the minion that was given the number `ordinal`, even if its key has been
+    /// deleted.
     pub fn name_of(&self, ordinal: Ordinal) -> Option<MinionId> {
         self.live().index.names.get(&ordinal).cloned()
     }
 
-    /// Returns all ordinals, current or former, of the minions whose id passes `filter`.
+    /// Returns all ordinals (numbers assigned when a key is accepted), current or former, of the
+    /// minions whose id passes `filter`.
     ///
     /// Fails with the first error that `filter` returns.
     pub fn ordinals_ever<E>(
@@ -78,23 +81,25 @@ impl Tables {
         mut filter: impl FnMut(&MinionId) -> Result<bool, E>,
     ) -> Result<RoaringBitmap, E> {
         let names = self.live().index.names.clone();
-        let mut found = RoaringBitmap::new();
+        let mut ordinals = RoaringBitmap::new();
         for (ordinal, id) in names.iter() {
             if filter(id)? {
-                found.insert(ordinal.0);
+                ordinals.insert(ordinal.0);
             }
         }
-        Ok(found)
+        Ok(ordinals)
     }
 
-    /// Returns the ordinal of `minion`, or `None` if its key is not accepted.
+    /// Returns the number that `minion` was given when its key was accepted, or `None` if its key
+    /// is not accepted.
     pub fn ordinal_of(&self, minion: &MinionId) -> Option<Ordinal> {
         let live = self.live();
         let ordinal = live.index.keys.get(minion)?.ordinal?;
         live.index.accepted.contains(ordinal.0).then_some(ordinal)
     }
 
-    /// Returns the ordinals and ids of all accepted minions, sorted by ordinal.
+    /// Returns the ordinals (numbers assigned on acceptance) and ids of all accepted minions,
+    /// sorted by ordinal.
     pub fn accepted(&self) -> Vec<(Ordinal, MinionId)> {
         let live = self.live();
         let named =
@@ -102,7 +107,7 @@ impl Tables {
         live.index.accepted.iter().filter_map(named).collect()
     }
 
-    /// Returns the ordinals of all accepted minions.
+    /// Returns the ordinals (numbers assigned on acceptance) of all accepted minions.
     pub fn accepted_ordinals(&self) -> RoaringBitmap {
         self.live().index.accepted.clone()
     }

@@ -14,7 +14,7 @@ use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetError};
 use saltern_wire::{Map, MinionId};
 use std::collections::BTreeMap;
 
-/// The approximate size of a mine entry's field names and stamp in a response, in bytes.
+/// The approximate size of a mine entry's field names and version stamp in a response, in bytes.
 const MINE_ENTRY_OVERHEAD: usize = 64;
 
 /// The number of minions whose mine values are read at once. It is small because a value of 256 KiB
@@ -27,7 +27,6 @@ pub enum SelectError {
     /// The target is invalid or too expensive.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The budget ran out, and most of it went to the grains of one minion.
     #[error(
         "the target is too expensive: it needs {over}, most of them for the grains of {minion}; \
          use simpler patterns, or write it as -C 'not {minion} and (…)'"
@@ -36,10 +35,9 @@ pub enum SelectError {
     Grains {
         /// The limit that was reached.
         over: OverBudget,
-        /// The minion that took more than half of the steps.
+        /// The minion that took more than half of the matching steps.
         minion: MinionId,
     },
-    /// The budget ran out while the `allow_tgt` of mine values were matched.
     #[error(
         "checking who may read these mine values needs {over}; \
          the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
@@ -48,10 +46,9 @@ pub enum SelectError {
     Readers {
         /// The limit that was reached.
         over: OverBudget,
-        /// The minion whose `allow_tgt` took the most steps.
+        /// The minion whose `allow_tgt` took the most matching steps.
         minion: MinionId,
     },
-    /// The mine values do not fit into the answer.
     #[error(
         "the mine values of {function:.128} for this target exceed {bytes_max} bytes: \
          narrow the target"
@@ -81,16 +78,17 @@ pub struct MineReader<'a> {
     pub minion: &'a MinionId,
     /// The requesting minion's grains.
     pub grains: &'a Map,
-    /// The matching budget of the request. Every `allow_tgt` that is checked is charged to it.
+    /// The limit on the request's target-matching work. Every `allow_tgt` that is checked is
+    /// charged to it.
     pub budget: &'a mut Budget,
 }
 
 impl Tables {
-    /// Returns the ordinals of the accepted minions within `scope` that match `matcher`, whether
-    /// they are connected or not.
+    /// Returns the ordinals (numeric ids) of the accepted minions that match `matcher`, whether
+    /// they are connected or not. `budget` limits the matching work.
     ///
-    /// Minions outside `scope` are not matched at all, so even an exhausted budget reveals nothing
-    /// about their grains.
+    /// `scope` is the set of minions that the caller may read. Others are not matched at all, so
+    /// even an exhausted budget reveals nothing about their grains.
     ///
     /// Fails if `budget` runs out or if the tables cannot be read.
     pub fn select(
@@ -111,7 +109,7 @@ impl Tables {
 
         // Track the minion that took the most steps, so that an error can name it.
         let accepted = self.accepted();
-        let mut found = RoaringBitmap::new();
+        let mut matching = RoaringBitmap::new();
         let mut costliest = (0, None);
         for (ordinal, id) in accepted.iter().filter(|(_, id)| scope.contains(id)) {
             let grains = if matcher.needs_grains() { self.grains(id)? } else { Map::new() };
@@ -119,8 +117,10 @@ impl Tables {
             let is_match = matcher.matches(id, &grains, budget);
             costliest = costliest.max((budget.steps() - steps_before, Some(id)));
 
+            // If the budget runs out and one minion's grains took over half of the steps, name that
+            // minion in the error.
             match (is_match, costliest) {
-                (Ok(is_match), _) => found.extend(is_match.then_some(ordinal.0)),
+                (Ok(is_match), _) => matching.extend(is_match.then_some(ordinal.0)),
                 (Err(over), (steps, Some(minion)))
                     if matcher.needs_grains() && steps > budget.steps() / 2 =>
                 {
@@ -130,7 +130,7 @@ impl Tables {
             }
         }
 
-        Ok(found)
+        Ok(matching)
     }
 
     /// Returns the mine values of `function` from `minions`, sorted by minion id.
@@ -187,13 +187,14 @@ fn response_bytes(entry: &MineEntry) -> usize {
         + MINE_ENTRY_OVERHEAD
 }
 
-/// Matches one reader against the `allow_tgt` of many minions.
+/// A check of whether one requesting minion matches the `allow_tgt` of many other minions' mine
+/// values.
 struct ReadCheck<'a> {
     reader: MineReader<'a>,
     /// The verdicts so far, by digest of the target. A fleet usually shares one `allow_tgt`, which
     /// is then compiled once.
     verdicts: BTreeMap<[u8; 32], bool>,
-    /// The most steps that one `allow_tgt` took, and its owner.
+    /// The most matching steps that one `allow_tgt` took, and the minion that set it.
     costliest: Option<(u64, MinionId)>,
 }
 
@@ -219,8 +220,9 @@ impl ReadCheck<'_> {
             Err(_) => Ok(false),
         };
 
-        let own = (budget.steps() - steps_before, owner.clone());
-        let costliest = self.costliest.take().into_iter().fold(own, Ord::max);
+        // Track the most expensive `allow_tgt`, so that an error can name its minion.
+        let this_cost = (budget.steps() - steps_before, owner.clone());
+        let costliest = self.costliest.take().into_iter().fold(this_cost, Ord::max);
         let verdict =
             verdict.map_err(|over| SelectError::Readers { over, minion: costliest.1.clone() })?;
         self.costliest = Some(costliest);

@@ -19,7 +19,8 @@ fn token(number: u8) -> ApiToken {
     ApiToken::from_random([number; 40])
 }
 
-/// Builds the command that creates the API token `number`.
+/// Builds the command that creates an API token with the permissions `grant`. The token's id and
+/// key are derived from `number`.
 fn create_token(number: u8, name: &str, grant: Grant, ttl_ms: u64) -> Command {
     let token = token(number);
     let id = token.id;
@@ -36,8 +37,8 @@ fn operator(functions: &[&str], targets: &[&str]) -> Grant {
     }
 }
 
-/// Returns an actor with the API token `number`. The actor claims the admin role, which the store
-/// must ignore in favour of the token's own permissions.
+/// Returns an actor that uses the test API token derived from `number`. The actor claims the admin
+/// role, which the store must ignore in favour of the token's own permissions.
 fn bearer(number: u8, name: &str) -> Actor {
     Actor { name: name.into(), role: Role::Admin, token: Some(token(number).id) }
 }
@@ -60,8 +61,8 @@ fn replica_with_tokens(storage: &TestStorage) -> TestReplica {
     replica
 }
 
-/// Opens a job that runs `function` on the minions `ordinals`, as `actor`. `slot` makes the jid
-/// unique.
+/// Opens a job that runs `function` as `actor`, on the minions with the numeric ids `ordinals`.
+/// `slot` is a number that distinguishes jids created at the same time.
 fn open_job_as(
     replica: &mut TestReplica,
     actor: Actor,
@@ -84,6 +85,12 @@ fn assert_denied(applied: Applied, expected: &str) {
     }
 }
 
+/// Checks the permissions of API tokens. `bearer(number, name)` is a token's holder: `ci` is an
+/// operator that is limited to the web minions 1 and 2, `eve` is a viewer and `ann` an admin.
+/// Minion 3 is `db1`, and 77 does not exist.
+///
+/// `open_job_as` takes the actor, a number that makes the jid unique, the function and the minions'
+/// numbers.
 #[test]
 fn an_operator_may_only_run_its_allowed_functions_on_its_allowed_minions() {
     for storage in TestStorage::both() {
@@ -122,11 +129,14 @@ fn an_operator_may_only_run_its_allowed_functions_on_its_allowed_minions() {
                 open_job_as(&mut replica, root(), 8, "cmd.run", &[]),
                 Err(CommandError::NoTargets)
             ),
-            "not a matter of rights"
+            "root fails for lack of targets, not of permissions"
         );
     }
 }
 
+/// Checks both ways to kill a job: the `End` command, and a job that calls `saltutil.kill_job`. The
+/// token `ci` may run `test.ping` on minions 1 and 2, but not `cmd.run`, and nothing on minion 3
+/// (`db1`). `slot` is a number that makes a jid unique.
 #[test]
 fn only_an_actor_that_may_run_a_job_may_kill_it() {
     let mut replica = replica_with_tokens(&TestStorage::memory());
@@ -165,8 +175,8 @@ fn only_an_actor_that_may_run_a_job_may_kill_it() {
     assert_eq!(replica.run_as(bearer(1, "ci"), end(own)), Ok(Reply::Done));
 }
 
-/// Checks the function that `mine.send` is given, because the minion runs it and others can read
-/// its value.
+/// Checks that permissions also cover the function that is passed to `mine.send`, because the
+/// minion runs it and others can read its value.
 #[test]
 fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     let mut replica = replica_with_tokens(&TestStorage::memory());
@@ -193,6 +203,8 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     assert!(matches!(send(4, &["x"], &[("mine_function", "test.ping")]), Ok(Reply::Opened { .. })));
 }
 
+/// Checks that an API token stops working immediately. `bearer(number, name)` is a token's holder:
+/// `ci` is an operator, and `ann` an admin. The tokens last an hour.
 #[test]
 fn a_revoked_or_expired_token_is_denied_at_once() {
     for storage in TestStorage::both() {
@@ -218,7 +230,11 @@ fn a_revoked_or_expired_token_is_denied_at_once() {
         let expected = digest(&replica.tables);
         replica.tables.flush().unwrap();
         drop(replica);
-        assert_eq!(digest(&storage.open_tables()), expected, "what is in memory is on the disk");
+        assert_eq!(
+            digest(&storage.open_tables()),
+            expected,
+            "the reopened tables must be the same"
+        );
     }
 }
 
@@ -243,7 +259,7 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
         assert_eq!(
             (outstanding(&replica, 1), outstanding(&replica, 2)),
             (2, 0),
-            "what it runs, and that of root"
+            "only the accepted job and root's job remain"
         );
         assert!(jids.iter().all(|jid| {
             replica.tables.offers_of(jid).is_some_and(|offers| offers.groups.is_empty())
@@ -258,7 +274,11 @@ fn revoking_a_token_ends_its_jobs_for_minions_that_have_not_accepted_them() {
         let expected = digest(&replica.tables);
         replica.tables.flush().unwrap();
         drop(replica);
-        assert_eq!(digest(&storage.open_tables()), expected, "what is in memory is on the disk");
+        assert_eq!(
+            digest(&storage.open_tables()),
+            expected,
+            "the reopened tables must be the same"
+        );
     }
 }
 
@@ -268,7 +288,7 @@ fn one_token_cannot_use_up_the_limit_of_open_jobs() {
     replica.run(set_setting("open_jobs_max", json!(10))).unwrap();
     let refused = (1..=10)
         .find_map(|slot| open_job_as(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
-    let refused = refused.expect("it does not get all").to_string();
+    let refused = refused.expect("one token must not get all 10 jobs").to_string();
     assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
 
     open_job_as(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
@@ -290,7 +310,7 @@ fn a_sign_out_is_stored_until_the_session_would_have_expired() {
     replica.run(sign_out([7; 16], end)).unwrap();
     assert!(
         matches!(replica.run(sign_out([8; 16], beyond)), Err(CommandError::Invalid(_))),
-        "nothing is kept for ever"
+        "a sign-out may not be stored for 48 hours"
     );
 
     let is_out =
@@ -298,13 +318,15 @@ fn a_sign_out_is_stored_until_the_session_would_have_expired() {
     assert_eq!((is_out(&replica, [7; 16]), is_out(&replica, [8; 16])), (true, false));
     replica.advance_seconds(3601);
     replica.run(Command::Tick).unwrap();
-    assert!(!is_out(&replica, [7; 16]), "its cookie is too old by itself");
+    assert!(!is_out(&replica, [7; 16]), "the sign-out is deleted once the session has expired");
 }
 
 fn seconds_from_now(replica: &TestReplica, seconds: u64) -> LogicalTime {
     replica.now.plus(Duration::from_secs(seconds))
 }
 
+/// Checks the limits on creating API tokens. `create_token` takes a number for the id, a name, a
+/// grant and a lifetime in milliseconds. Token 1, named `ci`, exists already.
 #[test]
 fn invalid_duplicate_and_excess_tokens_are_refused() {
     let mut replica = replica_with_tokens(&TestStorage::memory());
@@ -341,7 +363,7 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
             Err(refused) => break refused,
         }
 
-        assert!(token_count < 2000, "there is no bound");
+        assert!(token_count < 2000, "the number of tokens is not limited");
     };
 
     assert!(matches!(refused, CommandError::Limit(_)), "{refused}");
@@ -389,6 +411,8 @@ mod audit {
         );
     }
 
+    /// Checks the audit entries of a job that starts, a job that is denied, a key acceptance and a
+    /// note. `bearer(number, name)` is the holder of an API token.
     #[test]
     fn each_action_is_audited_once_with_its_actor_and_outcome() {
         for storage in TestStorage::both() {
@@ -411,7 +435,7 @@ mod audit {
                 .skip_while(|entry| entry.action == "key.accept")
                 .map(|entry| (entry.actor, entry.role, entry.action, entry.target, entry.outcome))
                 .collect();
-            assert_eq!(audited.len(), 7, "a tick is not noted: {audited:?}");
+            assert_eq!(audited.len(), 7, "a tick is not audited: {audited:?}");
 
             let (actor, role, action, target, outcome) = &audited[3];
             assert_eq!(
@@ -494,10 +518,12 @@ mod audit {
 
         verify(&replica);
         replica.run_as(root(), set_setting("job_ttl_ms", json!(2))).unwrap();
-        assert_eq!(audit_entries(&replica)[0].number, 2_009, "numbers go on");
+        assert_eq!(audit_entries(&replica)[0].number, 2_009, "numbering continues after expiry");
         verify(&replica);
     }
 
+    /// Applies one request three times. The audit log must then hold the six entries of the set-up
+    /// and one more, and is read in pages.
     #[test]
     fn a_repeated_request_is_audited_once_and_paging_skips_nothing() {
         let mut replica = replica_with_tokens(&TestStorage::memory());

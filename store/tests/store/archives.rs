@@ -49,7 +49,7 @@ fn import_rows(
         import.add_row(table, key, value).unwrap();
         ControlFlow::Continue(())
     });
-    let counts = counts.unwrap().expect("to the end");
+    let counts = counts.unwrap().expect("the export visits every row");
 
     let expected = [
         ("keys_accepted", 3),
@@ -87,7 +87,7 @@ fn an_export_restores_the_tables_as_they_were_when_it_began() {
         assert_eq!(
             storage.engine.list(&storage.dir("export")).unwrap(),
             Vec::<String>::new(),
-            "its directory goes with it"
+            "dropping the export empties its directory"
         );
     }
 }
@@ -102,7 +102,7 @@ fn an_import_refuses_rows_that_cannot_be_decoded() {
     import.finish().unwrap();
     assert!(
         Import::begin(storage.engine.clone(), &storage.dir("restored")).is_err(),
-        "there is a state already"
+        "the directory already holds tables"
     );
 }
 
@@ -120,8 +120,10 @@ fn a_scratch_copy_changes_nothing_of_the_original() {
     }
 }
 
-/// Builds a `ForceNewCluster` command. `cluster` is the byte that fills the new cluster id, and
-/// `masters` are pairs of id and name.
+/// Builds a `ForceNewCluster` command with a master list of the given `generation`.
+///
+/// `cluster` is the byte that fills the new cluster id, `succeeds` lists the ids of the clusters
+/// that it replaces, and `masters` are pairs of id and name.
 fn force_new_cluster(
     generation: u64,
     cluster: u8,
@@ -147,12 +149,12 @@ fn force_new_cluster(
 fn a_forced_new_cluster_keeps_its_data_and_cancels_open_jobs() {
     let storage = TestStorage::memory();
     let (mut replica, done, open) = populated_replica(&storage);
-    let fresh = replica.tables.fresh_master_id();
-    assert!(fresh.0 > 1000, "{fresh}");
+    let fresh_id = replica.tables.fresh_master_id();
+    assert!(fresh_id.0 > 1000, "{fresh_id}");
 
     // The command needs a higher generation, the old cluster as predecessor of a new id, and
     // exactly one master.
-    let masters = [(fresh.0, "gamma")];
+    let masters = [(fresh_id.0, "gamma")];
     for (invalid, expected) in [
         (force_new_cluster(1, 7, &[], &masters), "above 1"),
         (force_new_cluster(2, 9, &[], &masters), "succeeds"),
@@ -186,7 +188,7 @@ fn a_forced_new_cluster_keeps_its_data_and_cancels_open_jobs() {
     assert_eq!(tables.join_token_expiry(&[5; 32]).unwrap(), None);
     assert_eq!(
         tables.masters().unwrap().iter().map(|master| master.master).collect::<Vec<_>>(),
-        [fresh]
+        [fresh_id]
     );
 
     // A return that was still in transit replaces the cancellation.
@@ -207,9 +209,9 @@ fn a_forced_new_cluster_keeps_its_data_and_cancels_open_jobs() {
         public_key: public_key("delta", 0),
     };
     let Ok(Reply::Joined { master }) = replica.run(Command::Master(join)) else {
-        panic!("it joins")
+        panic!("the join must succeed")
     };
-    assert!(master.0 > fresh.0 + 999, "{master}");
+    assert!(master.0 > fresh_id.0 + 999, "{master}");
 
     // A second forced new cluster needs a higher generation still.
     assert!(replica.run(force_new_cluster(2, 9, &[], &[(master.0, "delta")])).is_err());

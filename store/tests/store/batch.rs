@@ -36,7 +36,8 @@ fn replica_with_minions(storage: &TestStorage) -> TestReplica {
     replica
 }
 
-/// Returns the jid of a batched job for all ten minions, and the command that opens it.
+/// Returns the jid of a batched job for all ten test minions, and the command that opens it. `slot`
+/// is a number that distinguishes jids created at the same time.
 fn open_batch(now: LogicalTime, slot: u64, policy: BatchPolicy) -> (JobId, Command) {
     let all: Vec<u32> = (1..=NAMES.len() as u32).collect();
     let batched_job = Job { batched: true, ..job(now, slot, &all, BATCH_DURATION_MS_MAX) };
@@ -63,13 +64,13 @@ fn job_return(jid: JobId, ordinal: u32, success: bool) -> Command {
     record_return(ordinal, return_parts(jid, &outcome("x", success)))
 }
 
-/// Returns the progress of each minion of the job, in the order of their ordinals.
+/// Returns the progress of each minion of the job, sorted by ordinal (the minion's numeric id).
 fn minion_progress(replica: &TestReplica, jid: JobId) -> Vec<Progress> {
     replica.tables.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
-/// Advances time by `seconds` with a tick every three seconds, as an idle leader does. Returns the
-/// ordinals of the minions that got a batch slot meanwhile.
+/// Advances time by `seconds` and applies a `Tick` command every three seconds, as an idle leader
+/// does. Returns the ordinals (numeric ids) of the minions that got a batch slot meanwhile.
 fn tick_for_seconds(replica: &mut TestReplica, seconds: u64) -> Vec<u32> {
     let mut ordinals = Vec::new();
     for second in 1..=seconds {
@@ -81,7 +82,8 @@ fn tick_for_seconds(replica: &mut TestReplica, seconds: u64) -> Vec<u32> {
     ordinals
 }
 
-/// Returns the ordinals of the minions that got a batch slot when `entry` was applied.
+/// Returns the ordinals (numeric ids) of the minions that got a batch slot when `entry` was
+/// applied.
 fn granted_slots(entry: &AppliedEntry) -> Vec<u32> {
     let mut granted = Vec::new();
     for effect in &entry.effects {
@@ -92,6 +94,11 @@ fn granted_slots(entry: &AppliedEntry) -> Vec<u32> {
     granted
 }
 
+/// Runs a job on ten minions in batches of 30%, which gives three slots.
+///
+/// `granted_slots` returns the numbers of the minions that got a slot from an entry, and `[0; 0]`
+/// is the empty list. A minion is `Held` before it has a slot, and `Waiting` until it accepts the
+/// job. The last argument of `job_return` says whether the job succeeded.
 #[test]
 fn minions_get_slots_as_slots_become_free() {
     for storage in TestStorage::both() {
@@ -104,25 +111,25 @@ fn minions_get_slots_as_slots_become_free() {
         assert_eq!(
             offers.groups[0].0,
             replica.tables.time().plus(std::time::Duration::from_secs(50)),
-            "a while before its turn ends"
+            "the offer expires 10 s before the slot times out"
         );
 
         // A minion's first return frees its slot for the next minion.
         assert_eq!(
             granted_slots(&replica.apply(accept_job(jid, 2))),
             [0; 0],
-            "it has it, and is at work"
+            "accepting the job frees no slot"
         );
         assert_eq!(granted_slots(&replica.apply(job_return(jid, 2, true))), [4]);
         assert_eq!(
             granted_slots(&replica.apply(job_return(jid, 2, true))),
             [0; 0],
-            "the same answer again frees no place"
+            "a repeated return frees no slot"
         );
         assert_eq!(
             granted_slots(&replica.apply(job_return(jid, 3, false))),
             [5],
-            "a failure is an answer"
+            "a failed return also frees its slot"
         );
 
         // Minions 1 and 4 never accept the job, so their slots become free when they time out.
@@ -131,7 +138,7 @@ fn minions_get_slots_as_slots_become_free() {
         assert_eq!(
             minion_progress(&replica, jid),
             [Expired, Returned, Failed, Expired, Accepted, Waiting, Waiting, Held, Held, Held],
-            "5 keeps its place for as long as it is at work"
+            "minion 5 keeps its slot while it runs the job"
         );
 
         // A late return is recorded, but its slot has already gone to another minion.
@@ -139,7 +146,7 @@ fn minions_get_slots_as_slots_become_free() {
         assert_eq!(
             granted_slots(&replica.apply(delete_key("f"))),
             [8],
-            "a key that is gone needs no place"
+            "deleting a minion's key frees its slot"
         );
         assert_eq!(minion_progress(&replica, jid)[5], Unreachable);
         assert_eq!(granted_slots(&replica.apply(report_grains("g", 1, "debian"))), [0; 0]);
@@ -184,7 +191,11 @@ fn slots_do_not_time_out_while_there_is_no_leader() {
             storage.open_tables()
         };
         replica.run(accept_job(jid, 2)).unwrap();
-        assert_eq!(tick_for_seconds(&mut replica, 59), [0; 0], "a whole turn from now on");
+        assert_eq!(
+            tick_for_seconds(&mut replica, 59),
+            [0; 0],
+            "the slot timeout restarts after the outage"
+        );
 
         // Minion 1 never claims its slot, which now goes to minion 3.
         assert_eq!(tick_for_seconds(&mut replica, 2), [3]);
@@ -192,8 +203,8 @@ fn slots_do_not_time_out_while_there_is_no_leader() {
     }
 }
 
-/// Commits the minion's acceptance of the job, and returns the verdict that a master then sends to
-/// the minion.
+/// Claims a batch slot for the minion `ordinal` by committing its acceptance of the job. Returns
+/// the verdict that a master would send back, which says whether the minion may start.
 fn claim(replica: &mut TestReplica, jid: JobId, ordinal: u32) -> SlotVerdict {
     replica.run(accept_job(jid, ordinal)).unwrap();
     replica.tables.slot_verdict(&jid, Ordinal(ordinal)).unwrap()
@@ -308,7 +319,7 @@ fn a_freed_slot_stays_taken_during_batch_wait() {
         assert_eq!(
             replica.tables.batch_of(&jid).unwrap().cooling_down,
             1,
-            "{}: it is on the disk",
+            "{}: the batch status survives reopening",
             storage.name
         );
 
@@ -318,6 +329,8 @@ fn a_freed_slot_stays_taken_during_batch_wait() {
     }
 }
 
+/// Runs a job on ten minions with two slots, and lets minion 2 fail. `granted_slots` returns the
+/// minions that got a slot from an entry, and `[0; 0]` is the empty list.
 #[test]
 fn failhard_skips_the_remaining_minions_after_the_first_failure() {
     for storage in TestStorage::both() {
@@ -328,10 +341,10 @@ fn failhard_skips_the_remaining_minions_after_the_first_failure() {
         assert_eq!(granted_slots(&entry), [0; 0]);
 
         let reports_failhard = |effect: &Effect| {
-            let Effect::JobStatusChanged { status: stand, by: None, .. } = effect else {
+            let Effect::JobStatusChanged { status, by: None, .. } = effect else {
                 return false;
             };
-            stand.end_reason == Some(EndReason::Failhard)
+            status.end_reason == Some(EndReason::Failhard)
         };
         assert!(entry.effects.iter().any(reports_failhard), "{entry:?}");
         let mut expected = vec![Accepted, Failed];
@@ -339,7 +352,7 @@ fn failhard_skips_the_remaining_minions_after_the_first_failure() {
         assert_eq!(
             minion_progress(&replica, jid),
             expected,
-            "{}: who has it goes on",
+            "{}: the minion that accepted the job continues",
             storage.name
         );
 
@@ -349,11 +362,14 @@ fn failhard_skips_the_remaining_minions_after_the_first_failure() {
         assert_eq!(
             stored.batch.unwrap().status.end_reason,
             Some(EndReason::Failhard),
-            "what ended it is not forgotten"
+            "the end reason is stored"
         );
     }
 }
 
+/// Runs a job on ten minions with two slots. `granted_slots` returns the minions that got a slot
+/// from an entry, and `[0; 0]` is the empty list. `pause(jid, false)` resumes the job, and
+/// `job_return(jid, minion, true)` is a successful return.
 #[test]
 fn a_job_is_paused_resumed_and_ended() {
     for storage in TestStorage::both() {
@@ -363,7 +379,7 @@ fn a_job_is_paused_resumed_and_ended() {
         // While the job is paused, a return gives no slot to the next minion, even after the tables
         // are reopened.
         replica.run(pause(jid, true)).unwrap();
-        assert!(replica.apply(pause(jid, true)).effects.is_empty(), "it rests already");
+        assert!(replica.apply(pause(jid, true)).effects.is_empty(), "the job is already paused");
         assert_eq!(granted_slots(&replica.apply(job_return(jid, 1, true))), [0; 0]);
 
         replica.tables.flush().unwrap();
@@ -374,7 +390,7 @@ fn a_job_is_paused_resumed_and_ended() {
         assert_eq!(
             granted_slots(&replica.apply(job_return(jid, 2, true))),
             [0; 0],
-            "{}: it is on the disk",
+            "{}: the batch status survives reopening",
             storage.name
         );
 
@@ -388,7 +404,7 @@ fn a_job_is_paused_resumed_and_ended() {
         assert_eq!(
             minion_progress(&replica, jid),
             expected,
-            "who has it goes on, who was offered it may not"
+            "only the minion that accepted the job continues"
         );
         assert!(replica.apply(kill_job(jid)).effects.is_empty(), "it was ended already");
         let Err(CommandError::Conflict(_)) = replica.run(pause(jid, true)) else {
@@ -402,7 +418,7 @@ fn a_job_is_paused_resumed_and_ended() {
         assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 
         let Err(CommandError::Conflict(reason)) = replica.run(kill_job(jid)) else {
-            panic!("it is done")
+            panic!("killing a finished job must fail")
         };
         assert!(reason.contains("has ended"), "{reason}");
     }
@@ -414,7 +430,7 @@ fn an_unbatched_job_can_be_killed_but_not_paused() {
     let jid = replica.open_job(5, &[1, 2, 3]);
     replica.run(accept_job(jid, 1)).unwrap();
     let Err(CommandError::Conflict(reason)) = replica.run(pause(jid, true)) else {
-        panic!("it is paused")
+        panic!("pausing an unbatched job must fail")
     };
 
     assert!(reason.contains("job kill"), "{reason}");
@@ -457,6 +473,8 @@ fn a_batch_expires_after_a_week() {
     assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 }
 
+/// Checks that one log entry changes at most 4096 of a batch's 9000 minions, and leaves the rest to
+/// the periodic `Tick` commands.
 #[test]
 fn a_large_batch_is_started_and_killed_in_bounded_steps() {
     const ALL: u32 = 9000;
@@ -503,8 +521,8 @@ fn a_large_batch_is_started_and_killed_in_bounded_steps() {
     assert!(replica.tables.job(&jid).unwrap().unwrap().done.is_some());
 }
 
-/// One random event in the life of a batched job. A `u32` is a minion's ordinal, and a `usize` is
-/// an index into `NAMES`.
+/// One random event in the life of a batched job. A `u32` is a minion's ordinal (numeric id), and a
+/// `usize` is an index into the minion names `NAMES`.
 #[derive(Debug, Clone)]
 enum Step {
     AcceptJob(u32),
@@ -570,6 +588,9 @@ fn command(step: &Step, jid: JobId) -> Command {
     }
 }
 
+/// Applies random events to a batched job, and checks its invariants after each. A minion is `Held`
+/// before it has a slot, `Waiting` while it has one but has not accepted the job, and `Accepted`
+/// while it runs the job.
 #[test]
 fn a_batch_never_exceeds_its_size_and_always_finishes() {
     let config = Config { cases: 120, failure_persistence: None, ..Config::default() };
@@ -588,6 +609,8 @@ fn a_batch_never_exceeds_its_size_and_always_finishes() {
 
         let batch_size = policy.size.slot_count(NAMES.len() as u64) as usize;
         for (number, (step, seconds)) in steps.iter().enumerate() {
+            // Let time pass before the event. `IDLE_SECONDS` pass with ticks, and other spans
+            // without.
             for replica in [&mut replica, &mut other] {
                 if *seconds == IDLE_SECONDS {
                     tick_for_seconds(replica, *seconds);
@@ -601,7 +624,7 @@ fn a_batch_never_exceeds_its_size_and_always_finishes() {
             assert_eq!(
                 (result.applied, result.effects),
                 (other_result.applied, other_result.effects),
-                "a replica that was opened anew does the same"
+                "a reopened replica gives the same result"
             );
 
             if number % 7 == 6 {
@@ -626,14 +649,14 @@ fn a_batch_never_exceeds_its_size_and_always_finishes() {
             assert_eq!((batch.running as usize, batch.held as usize), (running, held));
             assert!(
                 running + batch.cooling_down as usize <= batch_size,
-                "a place that rests is taken: {batch:?}"
+                "a slot stays taken during batch_wait: {batch:?}"
             );
 
             // While the batch is active and minions are queued, no slot is unused.
             let is_active = !batch.status.paused && batch.status.end_reason.is_none();
             assert!(
                 !is_active || held == 0 || running + batch.cooling_down as usize == batch_size,
-                "a place is idle: {batch:?}"
+                "a slot is unused: {batch:?}"
             );
 
             // Exactly the minions that have an unclaimed slot are offered the job.
@@ -650,7 +673,11 @@ fn a_batch_never_exceeds_its_size_and_always_finishes() {
                 .zip(&all)
                 .filter(|(_, progress)| **progress == Waiting)
                 .map(|(number, _)| number);
-            assert_eq!(offered, waiting.collect::<Vec<u32>>(), "only the minions whose turn it is");
+            assert_eq!(
+                offered,
+                waiting.collect::<Vec<u32>>(),
+                "only minions with a slot get an offer"
+            );
             for number in
                 (1..).zip(&all).filter(|(_, progress)| **progress == Held).map(|(number, _)| number)
             {
@@ -701,4 +728,16 @@ fn a_batch_that_was_ended_is_not_resumed() {
 
     let refused = replica.run(pause(jid, false)).unwrap_err().to_string();
     assert!(refused.contains("goes to no further minion"), "{refused}");
+}
+
+#[test]
+fn a_batch_without_time_to_claim_a_slot_is_rejected() {
+    let mut replica = replica_with_minions(&TestStorage::memory());
+    let batched = Job { batched: true, ..job(replica.now, 1, &[1, 2], BATCH_DURATION_MS_MAX) };
+    let policy = BatchPolicy { slot_timeout_ms: 0, ..policy("1") };
+
+    let command = JobCommand::OpenBatch { job: sign(&batched), policy };
+    let error = replica.run(Command::Job(command)).unwrap_err();
+
+    assert!(error.to_string().contains("0 ms: it must have 1 to"), "{error}");
 }

@@ -12,37 +12,37 @@ use saltern_store::{CommittedEntry, Payload, Snapshots, StoreHealth, Tables};
 use saltern_wire::{JobId, LogicalTime};
 use serde_json::json;
 
-/// Builds, but does not apply, a log with 20 accepted minions and 12 rounds that each have a job
-/// and a tick.
+/// Builds, but does not apply, log entries that accept 20 minions and then run 12 rounds, each with
+/// a job and a `Tick` command.
 fn sample_log(replica: &mut TestReplica) -> Vec<CommittedEntry> {
-    let mut items =
+    let mut entries =
         vec![replica.command_entry(bootstrap()), replica.entry(Payload::Membership(vec![1, 2, 3]))];
     for number in 0..20 {
         let name = format!("web{number}");
-        items.push(replica.command_entry(submit_key(&name)));
-        items.push(replica.command_entry(accept_key(&name)));
+        entries.push(replica.command_entry(submit_key(&name)));
+        entries.push(replica.command_entry(accept_key(&name)));
     }
 
     for round in 0..12 {
         replica.advance_seconds(30);
-        let intent = job(replica.now, round, &[1, 2, 3], 10_000);
-        items.push(replica.command_entry(Command::Job(JobCommand::Open { job: sign(&intent) })));
-        items.push(replica.command_entry(accept_job(intent.jid, 1)));
-        items.push(replica.command_entry(record_return(
+        let new_job = job(replica.now, round, &[1, 2, 3], 10_000);
+        entries.push(replica.command_entry(Command::Job(JobCommand::Open { job: sign(&new_job) })));
+        entries.push(replica.command_entry(accept_job(new_job.jid, 1)));
+        entries.push(replica.command_entry(record_return(
             2,
-            return_parts(intent.jid, &outcome(&format!("round {round}"), true)),
+            return_parts(new_job.jid, &outcome(&format!("round {round}"), true)),
         )));
-        items.push(replica.command_entry(report_mine(
+        entries.push(replica.command_entry(report_mine(
             3,
             "network.ip_addrs",
             Some(json!([round])),
             (1, round),
         )));
-        items.push(replica.command_entry(Command::Tick));
-        items.push(replica.entry(Payload::Blank));
+        entries.push(replica.command_entry(Command::Tick));
+        entries.push(replica.entry(Payload::Blank));
     }
 
-    items
+    entries
 }
 
 #[test]
@@ -64,11 +64,11 @@ fn the_hash_does_not_depend_on_engine_grouping_or_restarts() {
                 }
             }
 
-            let found = (tables.hash_samples(), digest(&tables));
-            assert_eq!(found.0.len(), 12, "one for every tick");
+            let result = (tables.hash_samples(), digest(&tables));
+            assert_eq!(result.0.len(), 12, "one for every tick");
             assert_eq!(
-                *first_result.get_or_insert(found.clone()),
-                found,
+                *first_result.get_or_insert(result.clone()),
+                result,
                 "{} by {group_size}",
                 storage.name
             );
@@ -81,13 +81,13 @@ fn a_tick_records_a_sample_of_the_hash() {
     let mut replica = TestReplica::new(&TestStorage::memory());
     replica.run(bootstrap()).unwrap();
     replica.run(Command::Tick).unwrap();
-    let checks = replica.tables.hash_samples();
+    let samples = replica.tables.hash_samples();
     assert_eq!(
         replica.tables.try_hash_samples().as_ref(),
-        Some(&checks),
+        Some(&samples),
         "nothing is being applied"
     );
-    assert_eq!(checks.iter().map(|check| check.index).collect::<Vec<_>>(), [2]);
+    assert_eq!(samples.iter().map(|sample| sample.index).collect::<Vec<_>>(), [2]);
 }
 
 /// Flips a bit in row `number` of `table`. It writes through the engine, so all checksums stay
@@ -104,6 +104,9 @@ fn corrupt_row(storage: &TestStorage, table: Table, number: usize) {
     kv.flush().unwrap();
 }
 
+/// Changes one row of a replica while keeping its checksums valid. Only the scrub can detect that:
+/// each `Tick` command adds some stored rows to a running hash that replicas compare. Each case is
+/// a table and the number of the row to change.
 #[test]
 fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
     for (table, number) in
@@ -140,7 +143,8 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
                 Tables::open(storage.engine.clone(), &storage.dir("state"), health.clone())
                     .unwrap();
 
-            // Each tick hashes some rows (the scrub), so the replicas' hashes soon differ.
+            // Each tick adds some stored rows to the running hash (the scrub), so the replicas'
+            // hashes soon differ.
             let mut hashes_differ = false;
             for _ in 0..4 {
                 for replica in [&mut *corrupted, &mut *healthy] {
@@ -154,18 +158,27 @@ fn a_row_that_no_command_reads_shows_within_one_round_of_the_scrub() {
 
             assert!(
                 hashes_differ,
-                "{}: a bent row of {} stays unnoticed",
+                "{}: a corrupt row of {} was not detected",
                 storage.name,
                 table.name()
             );
-            assert_eq!(health.corruption(), None, "its checksums fit: only the others tell");
+            assert_eq!(
+                health.corruption(),
+                None,
+                "the checksums are valid, so only comparing hashes detects it"
+            );
             corrupted.tables.mark_diverged("its hash at entry 9 is another one");
             assert!(health.corruption().unwrap().contains("entry 9"));
-            assert!(corrupted.tables.jobs(None, 1, false).is_err(), "nothing of it is served");
+            assert!(
+                corrupted.tables.jobs(None, 1, false).is_err(),
+                "a diverged replica refuses reads"
+            );
         }
     }
 }
 
+/// Checks that a replica which installs a snapshot takes over the sender's running hash (the
+/// chain), which replicas compare to detect divergence.
 #[test]
 fn the_hash_travels_with_a_snapshot() {
     for (source, target) in [
@@ -207,7 +220,7 @@ fn the_hash_travels_with_a_snapshot() {
         assert_eq!(
             installed.hash_samples(),
             sender.tables.hash_samples(),
-            "{}: it goes on where the other one is",
+            "{}: both replicas continue with the same hash",
             source.name
         );
     }
@@ -234,6 +247,6 @@ fn the_scrub_wraps_around_and_every_tick_has_a_new_hash() {
     assert_ne!(digest(&replica.tables), before);
     assert!(
         replica.tables.job(&JobId::mint(LogicalTime::ZERO, 1)).unwrap().is_none(),
-        "it can be read"
+        "the tables are still readable"
     );
 }

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An engine that allows a given number of writing operations and fails all later ones, as if the
-/// power were cut.
+/// A storage engine that allows a given number of writing operations and fails all later ones, as
+/// if the power were cut.
 struct PowerCutEngine {
     disk: MemoryEngine,
     /// The number of operations that still succeed.
@@ -111,12 +111,9 @@ fn machine_path(name: &str) -> PathBuf {
 impl Machine {
     fn new() -> Self {
         let machine = Self { disk: MemoryEngine::new() };
-        let state = machine.open_tables(&machine.working_engine());
-        let mut replica = TestReplica {
-            tables: state,
-            next_index: 1,
-            now: LogicalTime::from_unix_micros(START_MICROS),
-        };
+        let tables = machine.open_tables(&machine.working_engine());
+        let mut replica =
+            TestReplica { tables, next_index: 1, now: LogicalTime::from_unix_micros(START_MICROS) };
         replica.enrol(&["old1", "old2"]);
         replica.tables.flush().unwrap();
         machine
@@ -160,6 +157,8 @@ fn receive_and_install(
     snapshots.install(&tables, &snapshot)
 }
 
+/// Cuts the power of a simulated machine at each step of receiving and installing a snapshot. Its
+/// tables must then have either their old content or the snapshot's, which their digests show.
 #[test]
 fn receiving_and_installing_survive_a_power_cut_at_every_step() {
     let storage = TestStorage::memory();
@@ -184,10 +183,13 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
         let outcome =
             receive_and_install(&machine.failing_after(steps), &source_snapshots, &manifest);
         machine.disk.crash();
-        let found = digest(&machine.open_tables(&machine.working_engine()));
-        assert!(found == old_digest || found == new_digest, "after {steps} steps it is neither");
+        let recovered_digest = digest(&machine.open_tables(&machine.working_engine()));
+        assert!(
+            recovered_digest == old_digest || recovered_digest == new_digest,
+            "after {steps} steps the data is neither old nor new"
+        );
         if outcome.is_ok() {
-            assert_eq!(found, new_digest, "what was announced is durable");
+            assert_eq!(recovered_digest, new_digest, "a successful install is durable");
             break;
         }
 
@@ -204,6 +206,8 @@ fn receiving_and_installing_survive_a_power_cut_at_every_step() {
     assert!(cuts > 10, "only {cuts} steps were cut");
 }
 
+/// Cuts the power of a simulated machine at each step of creating a second snapshot, which is at
+/// log index 5.
 #[test]
 fn making_a_snapshot_survives_a_power_cut_at_every_step() {
     let mut cuts = 0;

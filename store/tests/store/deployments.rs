@@ -12,8 +12,8 @@ use saltern_wire::job::Job;
 use saltern_wire::job::Progress::{self, Accepted, Held, Returned, Superseded, Waiting};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 
-/// Opens a deployment of the comma-separated state `names` for the minions `ordinals`, one second
-/// later.
+/// Advances time by one second, and opens a deployment (a state run that waits for offline minions)
+/// of the comma-separated SLS `names`. `ordinals` are the numeric ids of the target minions.
 fn deploy(replica: &mut TestReplica, names: &str, ordinals: &[u32]) -> JobId {
     replica.advance_seconds(1);
     let job = Job {
@@ -29,6 +29,11 @@ fn minion_progress(replica: &TestReplica, jid: JobId) -> Vec<Progress> {
     replica.tables.progress(&jid).unwrap().into_iter().map(|(.., progress)| progress).collect()
 }
 
+/// Checks the order of deployments, which are jobs that apply states and wait for offline minions.
+/// The scope of one is its set of states.
+///
+/// `minion_progress` lists the progress of each targeted minion. `Held` means queued behind an
+/// earlier deployment, and `Waiting` means offered but not yet accepted.
 #[test]
 fn a_minion_gets_the_newest_deployment_of_each_scope_in_order() {
     let storage = TestStorage::rocks();
@@ -55,10 +60,10 @@ fn a_minion_gets_the_newest_deployment_of_each_scope_in_order() {
 
     // Reopen the tables. Even 80 days later, the newest deployment is still queued behind the
     // others.
-    let TestReplica { tables: state, next_index: next, now } = replica;
-    state.flush().unwrap();
-    drop(state);
-    let mut replica = TestReplica { tables: storage.open_tables(), next_index: next, now };
+    let TestReplica { tables, next_index, now } = replica;
+    tables.flush().unwrap();
+    drop(tables);
+    let mut replica = TestReplica { tables: storage.open_tables(), next_index, now };
     replica.advance_seconds(80 * 24 * 3600);
     replica.run(Command::Tick).unwrap();
     assert_eq!(replica.tables.waiting_for(&newest).unwrap().len(), 0);
@@ -74,6 +79,9 @@ fn a_minion_gets_the_newest_deployment_of_each_scope_in_order() {
     assert_eq!(minion_progress(&replica, newest), [Waiting, Waiting]);
 }
 
+/// Checks enrolment secrets, with which a minion gets its pending key accepted automatically.
+/// `redeem(name, proven_name, key)` presents for `name` a proof that was made for `proven_name` and
+/// its key number `key`. Key 0 is the submitted one.
 #[test]
 fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
     let mut replica = TestReplica::new(&TestStorage::memory());
@@ -130,7 +138,7 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
     replica.advance_seconds(61);
     assert!(
         replica.run(redeem("web-3", "web-3", 0)).is_err(),
-        "its time is over before a tick says so"
+        "an expired secret is refused even before a tick deletes it"
     );
 
     replica.run(Command::Tick).unwrap();

@@ -31,8 +31,8 @@ fn current(replica: &TestReplica) -> Option<FileRevision> {
     replica.tables.environment(TREE, &Environment::base()).map(|record| record.current)
 }
 
-/// Builds a change that moves the environment `base` from its current revision to revision
-/// `number`.
+/// Builds a change that moves the file environment `base` from its current revision to a fake
+/// commit whose id is derived from `number`.
 fn advance(replica: &TestReplica, number: u8) -> Advance {
     let layer = commit(number);
     let pushed = Some(commit(number + 100));
@@ -54,8 +54,8 @@ fn advance(replica: &TestReplica, number: u8) -> Advance {
     }
 }
 
-/// Builds the command for `advance`. It states that the master `holder` keeps a copy of the commit
-/// for the next 30 seconds.
+/// Builds the command that moves a file environment to the commit in `advance`. The command states
+/// that the master with the id `holder` keeps a copy of that commit for the next 30 seconds.
 fn advance_command(replica: &TestReplica, holder: u64, advance: Advance) -> Command {
     let held_until = replica.now.plus(Duration::from_secs(30));
     Command::Files(FilesCommand::Advance { advance, holders: vec![MasterId(holder)], held_until })
@@ -65,14 +65,16 @@ fn propose(replica: &mut TestReplica, advance: Advance) -> Applied {
     replica.run(advance_command(replica, 1, advance))
 }
 
-/// Moves the environment `base` to each of the revisions `numbers` in turn.
+/// Moves the file environment `base` through a series of fake commits, whose ids are derived from
+/// `numbers`.
 fn push(replica: &mut TestReplica, numbers: impl IntoIterator<Item = u8>) {
     for number in numbers {
         replica.run(advance_command(replica, 1, advance(replica, number))).unwrap();
     }
 }
 
-/// Returns the jid of a job that refers to the current revisions, and the command that opens it.
+/// Returns the jid of a job that is pinned to the current revisions of the file environments, and
+/// the command that opens it. `slot` is a number that makes the jid unique.
 fn job_at_current_revisions(replica: &TestReplica, slot: u64) -> (JobId, Command) {
     let job =
         Job { revisions: Some(replica.tables.revisions()), ..job(replica.now, slot, &[1], 60_000) };
@@ -116,6 +118,9 @@ fn a_push_is_refused_unless_its_masters_still_keep_a_copy() {
     assert_eq!(current(&replica), None);
 }
 
+/// Checks that an open job pins the revision (git commit) of the Salt environment that it started
+/// with. `push` adds numbered revisions. `late` is a second job at revision 1, which is only
+/// submitted at the end.
 #[test]
 fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
     for storage in TestStorage::both() {

@@ -16,7 +16,11 @@ use saltern_wire::feature_level::LEVEL;
 use saltern_wire::{JobId, LogicalTime, MasterId, RequestId};
 use serde_json::json;
 
-/// Returns one sample of each kind of command, with the name of its fixture file.
+/// Returns one sample of each kind of command, with the name of its fixture file, which holds the
+/// command's stored encoding.
+///
+/// Minions are given by number. Pairs such as `(7, 3)` are mine stamps: the minion's incarnation
+/// and a counter. `master_list` takes a generation, a version and the masters.
 fn sample_commands() -> Vec<(&'static str, Command)> {
     let opened = LogicalTime::from_unix_micros(START_MICROS);
     let jid = JobId::mint(opened, 1);
@@ -139,6 +143,8 @@ fn populated(storage: &TestStorage) -> TestReplica {
     replica
 }
 
+/// Checks compatibility with the stored checkpoint `state-1.bin`. With `UPDATE_FIXTURES` set, a
+/// missing file is written first.
 #[test]
 fn tables_of_an_earlier_version_are_read_with_the_same_content() {
     let source = TestStorage::memory();

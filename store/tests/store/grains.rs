@@ -12,8 +12,9 @@ fn enrolled(storage: &TestStorage) -> TestReplica {
     replica
 }
 
-/// Reports `grains` for the minion `web` a few seconds later. Returns a time between this report
-/// and the next.
+/// Reports `grains` for the minion `web`, and returns a time between this report and the next.
+///
+/// `incarnation` identifies the installation of the minion, so a new value simulates a reinstall.
 fn report(replica: &mut TestReplica, incarnation: u64, grains: &Value) -> LogicalTime {
     replica.advance_seconds(2);
     let facts = grains.as_object().unwrap().clone();

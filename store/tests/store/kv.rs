@@ -189,6 +189,8 @@ fn files_are_kept_and_removed() {
     }
 }
 
+/// Checks that a simulated power cut keeps the synced writes and loses the others, in the log, the
+/// tables and plain files.
 #[test]
 fn a_crash_loses_exactly_what_was_not_durable() {
     let disk = MemoryEngine::new();

@@ -1,5 +1,5 @@
-//! Tests of the feature level. It only rises, and data from a newer build is not reported as
-//! corrupt.
+//! Tests of the cluster's feature level, the version number that says which features all masters
+//! support. It only rises, and data from a newer build is not reported as corrupt.
 
 use crate::entry::{Entry, NEWER_BUILD_TEXT, entries};
 use crate::world::{
@@ -21,7 +21,12 @@ fn the_level_rises_and_never_falls() {
 
         replica.run(Command::Level { level: LEVEL }).unwrap();
         replica.run(Command::Level { level: LEVEL_NOT_BOOTSTRAPPED }).unwrap();
-        assert_eq!(replica.tables.level(), LEVEL, "{}: an old proposal comes late", storage.name);
+        assert_eq!(
+            replica.tables.level(),
+            LEVEL,
+            "{}: a late proposal must not lower the level",
+            storage.name
+        );
 
         replica.tables.flush().unwrap();
         drop(replica);
@@ -64,6 +69,8 @@ fn an_acceptance_and_a_return_in_one_entry_equal_two_entries() {
     assert!(together.tables.open_jobs().is_empty(), "the job is done");
 }
 
+/// Checks that a master stops applying entries when the cluster's feature level, the version of its
+/// commands and formats, exceeds `LEVEL`, the highest that this build supports.
 #[test]
 fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
     for storage in TestStorage::both() {
@@ -98,11 +105,13 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
         let tick = replica.command_entry(Command::Tick);
         assert!(
             matches!(replica.tables.apply(&[tick]), Err(StoreError::Broken)),
-            "nothing behind it is applied"
+            "no later entry is applied"
         );
     }
 }
 
+/// Checks that the error for a log entry in a newer format names the entry and the format.
+/// `NEWER_BUILD_TEXT` makes a test entry look as if a newer build had written it.
 #[test]
 fn a_log_of_a_newer_build_is_refused_by_name() {
     for storage in TestStorage::both() {
@@ -119,7 +128,7 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
         durable.recv().unwrap().unwrap();
         drop(log);
         let Err(StoreError::Newer(newer)) = open().map(drop) else {
-            panic!("{}: it is opened", storage.name)
+            panic!("{}: opening the log must fail", storage.name)
         };
 
         assert!(

@@ -29,7 +29,8 @@ fn next_completed(receiver: &Receiver<u64>) -> u64 {
     receiver.recv_timeout(Duration::from_secs(30)).expect("the callback comes")
 }
 
-/// Runs `test` on both engines with both ways of flushing.
+/// Runs `test` on both storage engines (RocksDB and in-memory), once with the caller flushing the
+/// log and once with a background thread doing so.
 fn for_each_engine_and_flush(mut test: impl FnMut(&TestStorage, FlushBy)) {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
         for storage in TestStorage::both() {
@@ -197,7 +198,10 @@ fn entries_that_are_no_longer_cached_are_read_from_disk() {
 
     (1..=60).for_each(|index| assert_eq!(next_completed(&completed), index));
     let all = log.read(.., None).unwrap();
-    assert!(all.iter().map(|entry| entry.index).eq(1..=60), "24 MB, the tail keeps 16");
+    assert!(
+        all.iter().map(|entry| entry.index).eq(1..=60),
+        "all 24 MB are read, though only 16 MB are cached"
+    );
     assert!(log.read(10..=50, None).unwrap().iter().map(|entry| entry.index).eq(10..=50));
     assert_eq!(log.read(1.., Some(900_000)).unwrap().len(), 2);
 }
@@ -226,6 +230,9 @@ fn corrupt_row(
     kv.sync().unwrap();
 }
 
+/// Damages rows of a closed Raft log, and checks that opening it names the damaged row.
+/// `corrupt_row` counts rows from 0, so row 6 is entry 7. `reopen` returns the error, if there is
+/// one.
 #[test]
 fn a_flipped_bit_is_found_when_the_log_is_opened() {
     for storage in TestStorage::both() {
@@ -246,12 +253,12 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
 
         // A flipped bit in an entry is found. Flipping it back makes the log intact again.
         corrupt_row(engine, &dir, Table::Log, 6, flip);
-        let (text, error) = reopen().expect("a bent entry");
+        let (text, error) = reopen().expect("a corrupt entry is detected");
         assert!(matches!(error, StoreError::Corrupt { .. }), "{}: {text}", storage.name);
         assert!(text.contains("log entry 7"), "{text}");
 
         corrupt_row(engine, &dir, Table::Log, 6, flip);
-        assert!(reopen().is_none(), "{}: whole again", storage.name);
+        assert!(reopen().is_none(), "{}: intact again", storage.name);
 
         // The same holds for each row of metadata.
         for (number, name) in ["generation", "vote"].into_iter().enumerate() {
@@ -263,7 +270,7 @@ fn a_flipped_bit_is_found_when_the_log_is_opened() {
 
         // A deleted entry is found as a gap.
         corrupt_row(engine, &dir, Table::Log, 4, Vec::clear);
-        let (text, _) = reopen().expect("a hole");
+        let (text, _) = reopen().expect("a missing entry is detected");
         assert!(text.contains("log entry 5"), "{text}");
     }
 }

@@ -1,8 +1,8 @@
 //! The store's integration tests. They form one binary, so that RocksDB is linked only once.
 //!
-//! `kv` and `snapshots` run on both engines. `scripts` runs every golden script on both and
-//! compares the results. `laws` has the property tests, `fixtures` checks frozen encodings, and
-//! `rot` flips bits in a data directory.
+//! `kv` and `snapshots` run on both storage engines (RocksDB and in-memory). `scripts` runs every
+//! golden script on both and compares the results. `properties` has the property tests, `fixtures`
+//! checks frozen encodings, and `rot` flips bits in a data directory.
 //!
 //! After an intended change, update the golden files with `UPDATE_GOLDENFILES=1 cargo nextest run
 //! --workspace --test store`.

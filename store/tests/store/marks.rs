@@ -36,14 +36,14 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Asserts that opening the log in `dir` fails as corrupt and is reported to the store's health.
-/// Returns the error message.
+/// Asserts that opening the Raft log in `dir` fails as corrupt, and that the failure is recorded in
+/// its `StoreHealth`. Returns the error message.
 fn corruption_message(engine: &dyn Engine, dir: &Path) -> String {
     let health = StoreHealth::new();
     let opened = Log::<Entry>::open(engine, &dir.join("log"), FlushBy::Caller, health.clone());
     let error = opened.err().expect("it is refused");
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
-    assert_eq!(health.corruption(), Some(error.to_string()), "and noted");
+    assert_eq!(health.corruption(), Some(error.to_string()), "the corruption is recorded");
     error.to_string()
 }
 
@@ -114,11 +114,13 @@ fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
     assert!(corruption_message(&lost, dir).contains("lost its end"));
 }
 
-/// Checks that a log is refused if it has as many synced writes as the mark records, but a
-/// different vote or different entries.
+/// Checks that a log is refused if it disagrees with its mark (the file that records how far the
+/// log is durable): the number of synced writes matches, but the vote or the entries differ.
 #[test]
 fn a_log_of_the_same_generation_must_match_the_mark() {
     let dir = Path::new("m");
+
+    // Builds a disk whose log has three entries, followed by the given fourth write.
     let disk_after = |write: &dyn Fn(&Log<Entry>)| {
         let disk = MemoryEngine::new();
         let log = open(&disk, dir, FlushBy::Caller).unwrap();
@@ -154,6 +156,8 @@ fn a_log_of_the_same_generation_must_match_the_mark() {
 /// A write to the log that calls the given callback once it is durable.
 type LogWrite = dyn Fn(&Log<Entry>, WriteCallback);
 
+/// Checks that the mark, the file that records how far the log was synced, agrees with the log
+/// after each kind of write.
 #[test]
 fn the_mark_follows_truncations_purges_and_what_comes_after_them() {
     for flush in [FlushBy::Caller, FlushBy::Thread] {
@@ -200,6 +204,8 @@ fn flip(path: &PathBuf, at: usize) {
     std::fs::write(path, bytes).unwrap();
 }
 
+/// Checks how opening the log treats a damaged or missing mark, the file that records how far the
+/// log was synced. `flip` flips a bit at a byte offset.
 #[test]
 fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
     let storage = TestStorage::rocks();
@@ -218,7 +224,7 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
         flip(&mark, slot * 4096 + 20);
         drop(open(engine, &dir, FlushBy::Thread).unwrap());
         flip(&mark, (1 - slot) * 4096 + 20);
-        let log = open(engine, &dir, FlushBy::Thread).expect("the first one was written anew");
+        let log = open(engine, &dir, FlushBy::Thread).expect("the first slot was repaired");
         assert_eq!(log.read(.., None).unwrap(), entries(1..=5));
     }
 
@@ -230,7 +236,7 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
     assert!(corruption_message(engine, &dir).contains("5000 bytes"));
     std::fs::remove_file(&mark).unwrap();
     assert!(corruption_message(engine, &dir).contains("missing"));
-    assert!(!mark.exists(), "nothing is made up for it");
+    assert!(!mark.exists(), "a missing mark is not recreated");
 }
 
 #[test]

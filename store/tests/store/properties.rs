@@ -34,8 +34,8 @@ enum Step {
     Tick,
 }
 
-/// A step, the number of seconds that pass before it, and its optional request id (one of a few
-/// values).
+/// A random command, the number of seconds that pass before it, and its optional request id. The id
+/// is one of only a few values, so that some requests repeat.
 type TimedStep = (Step, u64, Option<u8>);
 
 fn step() -> impl Strategy<Value = Step> {
@@ -77,6 +77,9 @@ fn jid(slot: u64) -> JobId {
     JobId::mint(LogicalTime::from_unix_micros(START_MICROS), slot)
 }
 
+/// Returns the command for a randomly generated `step`. `name` is an index into `NAMES`, `slot`
+/// selects a jid, and `ordinal` is a minion's number. `Accept` accepts a minion's key, whereas
+/// `Take` is a minion accepting a job.
 fn command(step: &Step, now: LogicalTime) -> Command {
     match step {
         Step::Submit(name, 0) => submit_key(NAMES[*name]),
@@ -118,8 +121,8 @@ fn apply_step(replica: &mut TestReplica, (step, seconds, request): &TimedStep) -
     replica.tables.apply(&[item]).unwrap().remove(0)
 }
 
-/// Checks `property` on `cases` random histories. The seed is fixed, so the result is the same on
-/// every machine.
+/// Checks `property` on `cases` random sequences of commands. The seed is fixed, so the result is
+/// the same on every machine.
 fn check(cases: u32, property: impl Fn(Vec<TimedStep>)) {
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let rng = proptest::test_runner::TestRng::deterministic_rng(
@@ -157,6 +160,8 @@ fn equal_histories_make_equal_bytes_on_both_engines() {
     });
 }
 
+/// Applies 150 random sequences of commands, and checks the progress of every minion in every job
+/// after each command. `slot` selects one of six jids, and an ordinal is a minion's number.
 #[test]
 fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
     check(150, |steps| {
@@ -180,7 +185,7 @@ fn every_targeted_minion_is_in_exactly_one_state_and_moves_only_forward() {
                 assert_eq!(
                     outstanding == 0,
                     job.done.is_some(),
-                    "done when no minion owes an answer: {all_progress:?}"
+                    "done once no return is outstanding: {all_progress:?}"
                 );
                 assert_eq!(replica.tables.open_jobs().contains(&jid(slot)), job.done.is_none());
 
@@ -238,6 +243,8 @@ fn may_follow(previous: Progress, current: Progress) -> bool {
         }
 }
 
+/// Applies 150 random sequences of commands, and repeats each job return at once. The repetition
+/// must have no effect. `slot` selects a jid, and an ordinal is a minion's number.
 #[test]
 fn a_return_counts_once_however_often_it_comes() {
     check(150, |steps| {

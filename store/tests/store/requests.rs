@@ -4,8 +4,10 @@ use crate::world::{TestReplica, TestStorage, bootstrap, set_setting};
 use saltern_store::command::{Applied, CommandError, Reply};
 use saltern_wire::RequestId;
 
-/// Applies a command that sets `job_ttl_ms`. Its request id is always the same one, bound to
-/// `caller` and to the request's `content`.
+/// Applies a command that sets the setting `job_ttl_ms` to `ttl_ms`.
+///
+/// Every call simulates a client that sends the same request id. The store tells the calls apart
+/// only by `caller` and by `content`, which stands for the request's body.
 fn set_ttl(replica: &mut TestReplica, caller: &str, content: &str, ttl_ms: u64) -> Applied {
     let request = RequestId::from_bytes([7; 16]).bind(caller, content.as_bytes());
     let item = replica.request_entry(Some(request), set_setting("job_ttl_ms", ttl_ms.into()));

@@ -32,8 +32,8 @@ fn now() -> Duration {
 fn disk_use(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => disk_use(&entry.path()),
-        Ok(found) => found.len(),
+        Ok(metadata) if metadata.is_dir() => disk_use(&entry.path()),
+        Ok(metadata) => metadata.len(),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
         Err(error) => panic!("{}: {error}", entry.path().display()),
     };
@@ -53,8 +53,8 @@ fn populated(storage: &TestStorage) -> TestReplica {
     replica
 }
 
-/// Returns pseudo-random text that is unique to the job `slot` and the minion `number`.
-/// `RETENTION_BYTES` sets its length.
+/// Returns pseudo-random text that is unique to job number `slot` and minion number `number`. The
+/// environment variable `RETENTION_BYTES` sets its length.
 fn noise(slot: u64, number: u32) -> String {
     let bytes = std::env::var("RETENTION_BYTES").map_or(64, |text| text.parse().unwrap());
     let mut noise = vec![0; bytes / 2];
@@ -65,7 +65,8 @@ fn noise(slot: u64, number: u32) -> String {
     noise.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Opens a job for all minions, records a return from each, and returns the job's id.
+/// Opens a job for all minions, records a return from each, and returns the job's id. `slot` is a
+/// number that distinguishes jids created at the same time.
 fn run_job(replica: &mut TestReplica, slot: u64) -> JobId {
     let ordinals: Vec<u32> = (1..=MINIONS).collect();
     let new_job = job(replica.now, slot, &ordinals, 60_000);
@@ -92,8 +93,8 @@ fn time_reads(tables: &Tables, jid: &JobId) -> Duration {
     now().saturating_sub(begin)
 }
 
-/// Applies one tick per second until all jobs are purged. Returns the number of ticks and the
-/// duration of the slowest one.
+/// Applies one `Tick` command per simulated second until all jobs are purged. Returns the number of
+/// ticks and the duration of the slowest one.
 fn tick_until_purged(replica: &mut TestReplica) -> (u32, Duration) {
     let mut ticks = 0;
     let mut longest = Duration::ZERO;
@@ -104,11 +105,13 @@ fn tick_until_purged(replica: &mut TestReplica) -> (u32, Duration) {
         replica.tables.apply(&items).unwrap();
         longest = longest.max(now().saturating_sub(begin));
         ticks += 1;
-        assert!(ticks < 100_000, "ticks come to no end");
+        assert!(ticks < 100_000, "purging does not finish");
     }
     (ticks, longest)
 }
 
+/// Stores many job returns in RocksDB, lets them expire, and checks that their disk space is freed.
+/// With `RETENTION_RETURNS` set, stores that many and prints timings as JSON.
 #[test]
 fn purging_many_returns_frees_their_disk_space() {
     let requested_returns =
@@ -135,7 +138,7 @@ fn purging_many_returns_frees_their_disk_space() {
         newest = run_job(&mut replica, slot % 100);
     }
 
-    let wrote = now().saturating_sub(begin);
+    let write_time = now().saturating_sub(begin);
     replica.tables.flush().unwrap();
     let full_bytes = disk_use(&dir);
     let read_full = time_reads(&replica.tables, &newest);
@@ -147,7 +150,7 @@ fn purging_many_returns_frees_their_disk_space() {
     // Time a snapshot and a restart with full tables.
     let begin = now();
     let snapshots = storage.dir("snapshots");
-    let made = Snapshots::open(storage.engine.clone(), &snapshots, StoreHealth::new())
+    let created = Snapshots::open(storage.engine.clone(), &snapshots, StoreHealth::new())
         .unwrap()
         .create(&replica.tables)
         .unwrap();
@@ -155,8 +158,8 @@ fn purging_many_returns_frees_their_disk_space() {
     drop(replica.tables);
     let begin = now();
     replica.tables = storage.open_tables();
-    let reopened = now().saturating_sub(begin);
-    assert_eq!(made.manifest.applied, replica.tables.applied_index());
+    let reopen_time = now().saturating_sub(begin);
+    assert_eq!(created.manifest.applied, replica.tables.applied_index());
     storage.engine.remove(&snapshots).unwrap();
 
     // Let the retention time pass, purge all jobs, and compact the tables.
@@ -164,30 +167,30 @@ fn purging_many_returns_frees_their_disk_space() {
     let (ticks, longest) = tick_until_purged(&mut replica);
     let begin = now();
     while replica.tables.reclaim().unwrap() {}
-    let reclaimed = now().saturating_sub(begin);
+    let reclaim_time = now().saturating_sub(begin);
     let newest = run_job(&mut replica, 7);
     replica.tables.flush().unwrap();
 
     let end_bytes = disk_use(&dir);
     let read_end = time_reads(&replica.tables, &newest);
     if requested_returns.is_some() {
-        let figures = json!({
+        let measurements = json!({
             "name": "retention",
             "returns": jobs * u64::from(MINIONS),
             "start_bytes": start_bytes,
             "full_bytes": full_bytes,
             "end_bytes": end_bytes,
-            "write_s": wrote.as_secs_f64(),
+            "write_s": write_time.as_secs_f64(),
             "snapshot_s": snapshot.as_secs_f64(),
-            "reopen_s": reopened.as_secs_f64(),
+            "reopen_s": reopen_time.as_secs_f64(),
             "ticks": ticks,
             "longest_tick_s": longest.as_secs_f64(),
-            "reclaim_s": reclaimed.as_secs_f64(),
+            "reclaim_s": reclaim_time.as_secs_f64(),
             "read_start_s": read_start.as_secs_f64(),
             "read_full_s": read_full.as_secs_f64(),
             "read_end_s": read_end.as_secs_f64(),
         });
-        println!("{figures}");
+        println!("{measurements}");
     }
 
     // Disk use must be back within 20 % of the baseline.
@@ -197,6 +200,9 @@ fn purging_many_returns_frees_their_disk_space() {
     );
 }
 
+/// Checks that deleting expired jobs in ranges spares the jobs between them. Finished jobs are kept
+/// for 24 hours. `reclaim` compacts the deleted ranges, and returns whether there was anything to
+/// do.
 #[test]
 fn a_retained_job_between_purged_ones_stays_intact() {
     for storage in TestStorage::both() {
@@ -244,7 +250,10 @@ fn a_retained_job_between_purged_ones_stays_intact() {
         // Reclaiming covers the purged jobs once, and does not change any row.
         let before = replica.tables.digest().unwrap();
         assert!(replica.tables.reclaim().unwrap());
-        assert!(replica.tables.reclaim().unwrap(), "what was forgotten since the start");
+        assert!(
+            replica.tables.reclaim().unwrap(),
+            "the second call covers the jobs purged since opening"
+        );
         assert!(!replica.tables.reclaim().unwrap(), "nothing is left");
         assert_eq!(replica.tables.digest().unwrap(), before);
 
@@ -276,11 +285,11 @@ fn a_job_is_purged_exactly_when_due_and_at_most_an_hour_late() {
 
     replica.now = LogicalTime::from_unix_micros(due.unix_micros() - 1_000);
     replica.run(Command::Tick).unwrap();
-    assert!(replica.tables.job(&jid).unwrap().is_some(), "it goes too early");
+    assert!(replica.tables.job(&jid).unwrap().is_some(), "the job was purged too early");
 
     replica.now = due;
     replica.run(Command::Tick).unwrap();
-    assert!(replica.tables.job(&jid).unwrap().is_none(), "it is due");
+    assert!(replica.tables.job(&jid).unwrap().is_none(), "the job must be purged when due");
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub fn append(log: &Log<Entry>, range: std::ops::RangeInclusive<u64>) {
 }
 
 impl DataDirFixture {
+    /// Builds a master's data directory for corruption tests, with log entries 6 to 60, a vote,
+    /// tables and two snapshots. Also records the contents that reading it must give.
     pub fn new() -> Self {
         let dir = temp_dir();
         let Stores { log, tables: state, snapshots, .. } = open(dir.path()).unwrap();
@@ -147,10 +149,10 @@ impl StoredContents {
             now: LogicalTime::from_unix_micros(START_MICROS),
         };
         replica.run(Command::Tick).unwrap();
-        let made = snapshots.create(&replica.tables)?.manifest;
+        let manifest = snapshots.create(&replica.tables)?.manifest;
 
-        let tables = made.files.into_iter().filter(|file| file.name.ends_with(".sst"));
-        let tables = tables.map(|file| (file.name, file.digest)).collect();
+        let sst_files = manifest.files.into_iter().filter(|file| file.name.ends_with(".sst"));
+        let sst_files = sst_files.map(|file| (file.name, file.digest)).collect();
         let purged = log.purged().map(|purged| purged.index);
         Ok(Self {
             entries: log.read(.., None)?,
@@ -158,16 +160,16 @@ impl StoredContents {
             purged,
             digest,
             snapshots: files,
-            sst_hashes: tables,
+            sst_hashes: sst_files,
         })
     }
 }
 
 pub fn copy_tree(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
-    for found in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let path = found.path();
-        let copy = to.join(found.file_name());
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let path = entry.path();
+        let copy = to.join(entry.file_name());
         if path.is_dir() {
             copy_tree(&path, &copy);
         } else {
@@ -181,13 +183,13 @@ pub fn files(dir: &Path) -> Vec<(PathBuf, u64)> {
     let mut all = Vec::new();
     let mut dirs = vec![dir.to_path_buf()];
     while let Some(next) = dirs.pop() {
-        for found in std::fs::read_dir(&next).unwrap().map(Result::unwrap) {
-            if found.path().is_dir() {
-                dirs.push(found.path());
+        for entry in std::fs::read_dir(&next).unwrap().map(Result::unwrap) {
+            if entry.path().is_dir() {
+                dirs.push(entry.path());
             } else {
                 all.push((
-                    found.path().strip_prefix(dir).unwrap().into(),
-                    found.metadata().unwrap().len(),
+                    entry.path().strip_prefix(dir).unwrap().into(),
+                    entry.metadata().unwrap().len(),
                 ));
             }
         }
@@ -226,16 +228,19 @@ pub fn check_damaged_dir(dir: &Path, expected: &StoredContents, damage: &str) ->
     assert_eq!(file_hashes(dir), before, "{damage}: the check has changed the directory");
 
     let outcome = match open(dir).map(StoredContents::read) {
-        Ok(Ok(found)) => {
+        Ok(Ok(contents)) => {
             // Compaction gives SST files new names, so compare only the files that were not
             // compacted.
-            for (name, digest) in &found.sst_hashes {
+            for (name, digest) in &contents.sst_hashes {
                 if let Some(original) = expected.sst_hashes.get(name) {
-                    assert_eq!(original, digest, "{damage}: {name} would travel");
+                    assert_eq!(
+                        original, digest,
+                        "{damage}: the corrupt {name} would be sent in a snapshot"
+                    );
                 }
             }
-            let found = StoredContents { sst_hashes: expected.sst_hashes.clone(), ..found };
-            assert_eq!(found, *expected, "{damage}: something else is served");
+            let contents = StoredContents { sst_hashes: expected.sst_hashes.clone(), ..contents };
+            assert_eq!(contents, *expected, "{damage}: wrong data was read without an error");
             Outcome::Unchanged
         }
         Ok(Err(error)) => {
@@ -249,10 +254,10 @@ pub fn check_damaged_dir(dir: &Path, expected: &StoredContents, damage: &str) ->
     };
 
     // The offline check may find more than the master, which never reads an older snapshot or a row
-    // that nobody requests.
+    // that is never requested.
     assert!(
         outcome == Outcome::Unchanged || !report.is_usable(),
-        "{damage}: the check finds {report:#?}"
+        "{damage}: the offline check missed it: {report:#?}"
     );
     outcome
 }
@@ -270,6 +275,9 @@ fn env_number(name: &str, default: usize) -> usize {
     })
 }
 
+/// Flips single bits throughout every file of a data directory, each in a fresh copy.
+/// `check_damaged_dir` asserts that the master either reads the original data or reports
+/// corruption.
 #[test]
 fn whichever_bit_flips_nothing_wrong_is_served() {
     let flips = env_number("SALTERN_ROT_FLIPS", FLIPS) as u64;
@@ -302,9 +310,10 @@ fn whichever_bit_flips_nothing_wrong_is_served() {
 
     // At least one flip must have been detected in each part of the data directory.
     for dir in ["log", "state", "snapshots"] {
-        let found = |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
+        let count_of =
+            |outcome| outcome_counts.get(&(dir.to_owned(), outcome)).copied().unwrap_or(0);
         assert!(
-            found(Outcome::OpenFailed) + found(Outcome::ReadFailed) > 0,
+            count_of(Outcome::OpenFailed) + count_of(Outcome::ReadFailed) > 0,
             "no flip in {dir} was noticed: {outcome_counts:?}"
         );
     }

@@ -29,8 +29,9 @@ fn find(dir: &Path, ending: &str, needle: &[u8]) -> (PathBuf, u64) {
 
 /// Returns the path and length of the largest file below `dir` whose name ends with `ending`.
 fn largest(dir: &Path, ending: &str) -> (PathBuf, u64) {
-    let found = files(dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
-    let (path, len) = found
+    let matching =
+        files(dir).into_iter().filter(|(path, _)| path.to_string_lossy().ends_with(ending));
+    let (path, len) = matching
         .max_by_key(|(_, len)| *len)
         .unwrap_or_else(|| panic!("no {ending} in {}", dir.display()));
     (dir.join(path), len)
@@ -87,7 +88,7 @@ fn a_flipped_bit_of_the_vote_in_the_write_ahead_log_is_detected() {
     drop(log);
     let (path, at) = find(&data.dir.path().join("log"), ".log", b"vote of term 9");
     flip(&path, at, 0);
-    let refused = open(data.dir.path()).err().expect("the last record of the log").to_string();
+    let refused = open(data.dir.path()).err().expect("the corrupt vote is detected").to_string();
     assert!(refused.contains("corrupt"), "{refused}");
 }
 
@@ -137,6 +138,8 @@ fn a_log_that_was_replaced_by_an_older_copy_is_detected() {
     assert!(cause.contains("older copy"), "{cause}");
 }
 
+/// Damages the files that say which data is current. Opening must fail, and must not delete any
+/// data. `flip(path, byte, bit)` flips one bit.
 #[test]
 fn a_damaged_manifest_or_current_file_is_detected() {
     let data = DataDirFixture::new();
@@ -145,9 +148,9 @@ fn a_damaged_manifest_or_current_file_is_detected() {
         for (name, at) in [("CURRENT", 3), ("MANIFEST", 20)] {
             let copy = data.copy();
             let dir = copy.path().join(part);
-            let found =
+            let file =
                 files(&dir).into_iter().find(|(path, _)| path.to_string_lossy().starts_with(name));
-            flip(&dir.join(found.unwrap().0), at, 0);
+            flip(&dir.join(file.unwrap().0), at, 0);
             assert_eq!(
                 check_damaged_dir(copy.path(), &data.expected, name),
                 Outcome::OpenFailed,
@@ -163,10 +166,14 @@ fn a_damaged_manifest_or_current_file_is_detected() {
             "{part}"
         );
 
-        let tables = |dir: &Path| {
+        let count_sst_files = |dir: &Path| {
             files(&dir.join(part)).iter().filter(|(path, _)| path.ends_with(".sst")).count()
         };
-        assert_eq!(tables(copy.path()), tables(data.dir.path()), "and nothing was removed");
+        assert_eq!(
+            count_sst_files(copy.path()),
+            count_sst_files(data.dir.path()),
+            "and nothing was removed"
+        );
     }
 
     let copy = data.copy();
@@ -180,13 +187,15 @@ fn a_damaged_manifest_or_current_file_is_detected() {
     assert!(copy.path().join("state/state-1").exists(), "and nothing was removed");
 }
 
+/// Replaces the tables of the replicated state with an older copy of themselves, as restoring part
+/// of a backup would. `verify` is the offline check of a data directory.
 #[test]
 fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     let dir = temp_dir();
-    let Stores { log, tables: state, snapshots, .. } = open(dir.path()).unwrap();
+    let Stores { log, tables, snapshots, .. } = open(dir.path()).unwrap();
     append(&log, 1..=20);
     let mut replica = TestReplica {
-        tables: state,
+        tables,
         next_index: 1,
         now: LogicalTime::from_unix_micros(crate::world::START_MICROS),
     };
@@ -197,12 +206,12 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     // Save a copy of the tables at entry 1, and then apply entries up to 5.
     let older = temp_dir();
     copy_tree(&dir.path().join("state"), older.path());
-    let Stores { tables: state, .. } = {
+    let Stores { tables, .. } = {
         drop((log, snapshots));
         open(dir.path()).unwrap()
     };
     let mut replica = TestReplica {
-        tables: state,
+        tables,
         next_index: 2,
         now: LogicalTime::from_unix_micros(crate::world::START_MICROS),
     };
@@ -218,25 +227,27 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
         copy_tree(older.path(), &dir.path().join("state"));
     };
     put_back();
-    assert!(verify(dir.path()).is_usable(), "the log has everything behind it");
+    assert!(verify(dir.path()).is_usable(), "the log still has all later entries");
 
     // Once the log is purged up to entry 4, the old tables cannot catch up.
-    let Stores { log, tables: state, .. } = open(dir.path()).unwrap();
-    assert_eq!(state.applied_index(), 1);
+    let Stores { log, tables, .. } = open(dir.path()).unwrap();
+    assert_eq!(tables.applied_index(), 1);
     log.purge(4, b"4".to_vec(), Box::new(|result| result.unwrap()));
-    drop((log, state));
+    drop((log, tables));
     let report = verify(dir.path());
     assert!(
         report
             .first_corruption()
-            .is_some_and(|cause| cause.contains("but the log begins behind entry 4")),
+            .is_some_and(|reason| reason.contains("but the log begins behind entry 4")),
         "{report:?}"
     );
 
-    let refused = open(dir.path()).err().expect("entries 2 to 4 are nowhere").to_string();
+    let refused = open(dir.path()).err().expect("entries 2 to 4 are lost").to_string();
     assert!(refused.contains("there is no snapshot"), "{refused}");
 }
 
+/// Checks that a snapshot's file is verified when it is read for sending. `flip(path, byte, bit)`
+/// flips one bit, and `verify` is the offline check of a data directory.
 #[test]
 fn a_corrupted_snapshot_file_is_not_sent() {
     let data = DataDirFixture::new();
@@ -250,7 +261,10 @@ fn a_corrupted_snapshot_file_is_not_sent() {
     flip(&path, len / 2, 1);
     let refused = snapshots.read_chunk(&current.manifest.id, &name, 0, 100).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(health.corruption().is_some_and(|cause| cause.contains(&name)), "and it is noted");
+    assert!(
+        health.corruption().is_some_and(|cause| cause.contains(&name)),
+        "the corruption is recorded"
+    );
 
     let report = verify(data.dir.path());
     let item = report.items.iter().find(|item| item.name.contains(&current.manifest.id)).unwrap();
@@ -276,10 +290,10 @@ fn a_flipped_bit_of_the_live_tables_does_not_get_into_a_snapshot() {
 
     // Apply a tick, so that a new snapshot is needed. The bytes of deleted rows that remain in
     // older SST files are checked too.
-    let Stores { tables: state, snapshots, health, .. } = open(data.dir.path()).unwrap();
-    let next = state.applied_index() + 1;
+    let Stores { tables, snapshots, health, .. } = open(data.dir.path()).unwrap();
+    let next = tables.applied_index() + 1;
     let mut replica = TestReplica {
-        tables: state,
+        tables,
         next_index: next,
         now: LogicalTime::from_unix_micros(crate::world::START_MICROS + 1),
     };
@@ -307,9 +321,13 @@ fn a_flipped_bit_of_the_live_tables_does_not_get_into_a_snapshot() {
     assert!(replica.tables.jobs(None, 9, false).is_err(), "nothing is served any more");
 
     let offered = snapshots.current().unwrap().manifest.applied;
-    assert!(offered < replica.tables.applied_index(), "the one before it is still the newest");
+    assert!(
+        offered < replica.tables.applied_index(),
+        "the previous snapshot is still the current one"
+    );
 }
 
+/// Checks that the offline check refuses a data directory that another process has open.
 #[test]
 fn a_directory_that_is_open_is_not_checked() {
     const DIR: &str = "SALTERN_TEST_CHECK";
@@ -317,7 +335,8 @@ fn a_directory_that_is_open_is_not_checked() {
     // The lock belongs to a process, so the test runs itself as a child process that attempts the
     // check.
     if let Some(dir) = std::env::var_os(DIR) {
-        let error = check::<Entry>(&RocksEngine, Path::new(&dir)).expect_err("it is open");
+        let error =
+            check::<Entry>(&RocksEngine, Path::new(&dir)).expect_err("the directory is locked");
         assert!(matches!(error, StoreError::Locked { .. }), "{error}");
         return;
     }
@@ -354,7 +373,7 @@ fn an_empty_directory_passes_the_check() {
             .all(|item| matches!(item.verdict, CheckVerdict::Absent | CheckVerdict::Intact)),
         "{report:?}"
     );
-    assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "and nothing is made in it");
+    assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "the check creates no files");
 
     let memory = Arc::new(saltern_store::kv::memory::MemoryEngine::new());
     let at = Path::new("m");
@@ -386,7 +405,11 @@ fn corruption_of_an_old_log_entry_is_detected_when_it_is_read() {
     (1..=60).for_each(|index| write(&log, index));
     drop((log, health));
     let Stores { log, health, .. } = open(dir.path()).unwrap();
-    assert_eq!(log.read(3..=3, None).unwrap()[0].index, 3, "24 MB, the tail keeps 16");
+    assert_eq!(
+        log.read(3..=3, None).unwrap()[0].index,
+        3,
+        "entry 3 is read from disk, as only 16 of 24 MB are cached"
+    );
 
     for (table, len) in files(&dir.path().join("log")) {
         if table.to_string_lossy().ends_with(".sst") && len > 100 {
@@ -404,9 +427,9 @@ fn corruption_of_an_old_log_entry_is_detected_when_it_is_read() {
 
     let refused = log.read(1..=20, None).unwrap_err();
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
-    assert!(health.corruption().is_some(), "and noted");
+    assert!(health.corruption().is_some(), "the corruption is recorded");
 
     let (sender, done) = channel();
     log.save_vote(b"vote".to_vec(), Box::new(move |result| sender.send(result.is_err()).unwrap()));
-    assert!(done.recv().unwrap(), "no vote any more");
+    assert!(done.recv().unwrap(), "a corrupt log refuses votes");
 }

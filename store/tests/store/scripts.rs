@@ -30,7 +30,8 @@ use std::fmt::Write as _;
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
-/// The state of one running script: a replica on each engine, and the names of the jobs.
+/// The state of one running test script: a replica on each storage engine, and the names that the
+/// script has given to its jobs.
 struct ScriptRunner {
     replicas: [TestReplica; 2],
     _storages: [TestStorage; 2],
@@ -47,7 +48,8 @@ impl ScriptRunner {
         Self { replicas: pair, _storages: storages, jobs: BTreeMap::new(), start_time: begin }
     }
 
-    /// Applies `command` to both replicas, asserts that they agree, and returns the text to print.
+    /// Applies `command` to the in-memory and the RocksDB replica, asserts that they agree, and
+    /// returns the text to print. `request` is the byte that fills the optional request id.
     fn apply(&mut self, request: Option<u8>, command: &Command) -> String {
         let request = request.map(|number| RequestId::from_bytes([number; 16]));
         let entries = self.replicas.each_mut().map(|replica| {
@@ -89,7 +91,8 @@ impl ScriptRunner {
         }
     }
 
-    /// Formats `effect` as one line of a script's output.
+    /// Formats `effect`, a notification that applying a command produced, as one line of a test
+    /// script's output. An ordinal is a minion's number.
     fn format_effect(&self, effect: &Effect) -> String {
         match effect {
             Effect::Key { record, deleted: false } => format!("key {}", format_key(record)),
@@ -121,13 +124,13 @@ impl ScriptRunner {
                     ordinals.iter().map(|number| self.minion_name(Ordinal(number))).collect();
                 format!("the turn of {} has come for {}", names.join(", "), self.job_name(*jid))
             }
-            Effect::JobStatusChanged { jid, status: stand, by } => {
+            Effect::JobStatusChanged { jid, status, by } => {
                 let by = by.as_deref().unwrap_or("its rule");
                 format!(
                     "job {} by {by}: paused {}, ending {:?}",
                     self.job_name(*jid),
-                    stand.paused,
-                    stand.end_reason
+                    status.paused,
+                    status.end_reason
                 )
             }
             Effect::JobDone { jid } => format!("job {} is done", self.job_name(*jid)),
@@ -172,7 +175,8 @@ impl ScriptRunner {
             .map_or_else(|| format!("#{ordinal}"), |name| name.to_string())
     }
 
-    /// Returns the ordinal of the minion `name`. The form `no.7` gives an ordinal directly.
+    /// Returns the ordinal (numeric id) of the minion `name`. A name such as `no.7` gives the
+    /// ordinal directly.
     fn ordinal(&self, name: &str) -> Fallible<u32> {
         if let Some(number) = name.strip_prefix("no.") {
             return Ok(number.parse()?);
@@ -188,8 +192,11 @@ impl ScriptRunner {
         self.jobs.get(name).copied().unwrap_or_else(unknown)
     }
 
-    /// Parses a script line into a command. Returns `None` if `verb` is not a command, and so may
-    /// be a query.
+    /// Parses a line of a test script into a command. Returns `None` if `verb` is not a command,
+    /// and so may be a query.
+    ///
+    /// The option `key=N` selects one of several test keys for a name. A mine stamp is written
+    /// `INCARNATION.COUNTER`.
     fn parse_command(
         &mut self,
         verb: &str,
@@ -234,6 +241,8 @@ impl ScriptRunner {
             "end" => {
                 Command::Job(JobCommand::End { jid: self.jid(next_arg(args)?), by: "ops".into() })
             }
+
+            // `take JOB MINION…`: the minions accept the job. The verb `accept` is for keys.
             "take" => {
                 let jid = self.jid(next_arg(args)?);
                 let names = remaining_args(args);
@@ -254,6 +263,9 @@ impl ScriptRunner {
                     None => report_mine(ordinal, next_arg(args)?, None, stamp),
                 }
             }
+
+            // `affirm MINION FUNCTION` confirms that the mine value with the stamp `held` is still
+            // current, and gives it a new stamp.
             "affirm" => {
                 let mut stamp = |name| -> Fallible<MineStamp> {
                     let (incarnation, counter) =
@@ -268,6 +280,7 @@ impl ScriptRunner {
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
             "bootstrap" => bootstrap(),
+            // `token SECRET` creates a join token for new masters. `ttl` is in seconds.
             "token" => {
                 let ttl = args.take_key("ttl").unwrap_or("600");
                 let uses = args.take_key("uses").unwrap_or("1");
@@ -279,7 +292,8 @@ impl ScriptRunner {
                     uses,
                 })
             }
-            // The first master commits to the state secret of the given epoch.
+            // The first master announces a new state secret (the key that the masters share) for
+            // the given epoch.
             "draw" => {
                 let epoch = next_arg(args)?.parse()?;
                 let listed = self.replicas[0]
@@ -297,6 +311,8 @@ impl ScriptRunner {
                 );
                 Command::Secret(SecretCommand::Draw(drawn))
             }
+
+            // `rotate EPOCH` activates the secret that `draw` announced.
             "rotate" => Command::Secret(SecretCommand::Rotate {
                 epoch: next_arg(args)?.parse()?,
                 secret_check: vec![7],
@@ -308,6 +324,8 @@ impl ScriptRunner {
                 let public_key = public_key(name, number);
                 Command::Master(MasterCommand::Join { secret_hash, name: name.into(), public_key })
             }
+
+            // `rejoin OLD_ID NAME` gives a new id to a master that has lost its data.
             "rejoin" => {
                 let number = args.take_key("key").unwrap_or("0").parse()?;
                 let gone = MasterId(next_arg(args)?.parse()?);
@@ -346,6 +364,8 @@ impl ScriptRunner {
 
                 Command::Master(MasterCommand::MasterList { master_list })
             }
+
+            // `set NAME VALUE` changes a setting. A value that is not JSON is taken as a string.
             "set" => {
                 let name = next_arg(args)?;
                 let value = next_arg(args)?;
@@ -443,11 +463,15 @@ impl ScriptRunner {
                     all.iter().map(|record| format!("{} {}", record.minion, record.outcome.value)),
                 );
             }
+
+            // The parts of returns that arrived for an unknown job.
             "orphans" => {
                 let all = tables.orphans(&self.jid(next_arg(args)?), 10)?;
                 lines
                     .extend(all.iter().map(|part| format!("{} part {:?}", part.minion, part.part)));
             }
+
+            // The open jobs that still expect a return from a minion.
             "owed" => {
                 let owed = tables.open_jobs_for(Ordinal(self.ordinal(next_arg(args)?)?));
                 lines.extend(owed.iter().map(|owed| {
@@ -462,6 +486,7 @@ impl ScriptRunner {
                 let open = if job.done.is_some() { "done" } else { "open" };
                 format!("{} {open} {}/{}", self.job_name(job.jid), job.returned, job.targeted)
             })),
+            // The mine values of one function.
             "values" => {
                 let all = tables.mine(&tables.accepted_ordinals(), next_arg(args)?)?;
                 lines.extend(all.iter().map(|entry| {
@@ -479,6 +504,8 @@ impl ScriptRunner {
                         .map(|master| format!("{} {}", master.master, master.name)),
                 );
             }
+
+            // When the next timer is due.
             "due" => lines.push(match tables.next_due()? {
                 Some(due) => format!("+{}s", due.since(self.start_time).as_secs()),
                 None => "never".into(),
@@ -489,7 +516,11 @@ impl ScriptRunner {
         Ok(lines.into_iter().fold(String::new(), |out, line| out + &line + "\n"))
     }
 
-    /// Runs one line of a script, and returns the text to print.
+    /// Runs one line of a test script, and returns the text to print.
+    ///
+    /// `pass N` advances the clock by N seconds without ticks. `lead N` does so with one tick per
+    /// second, as under a leader. Any other verb is a command or a query, and `request=N` gives a
+    /// command a request id.
     fn run_line(&mut self, verb: &str, args: &mut ArgumentConsumer<'_>) -> Fallible<String> {
         if verb == "pass" {
             let seconds = next_arg(args)?.parse()?;
@@ -515,12 +546,12 @@ impl ScriptRunner {
         }
 
         let request = args.take_key("request").map(str::parse).transpose()?;
-        let answer = match self.parse_command(verb, args)? {
+        let result = match self.parse_command(verb, args)? {
             Some(command) => self.apply(request, &command),
             None => self.run_query(verb, args)?,
         };
         args.reject_next()?;
-        Ok(answer)
+        Ok(result)
     }
 }
 
@@ -550,8 +581,8 @@ fn hash(secret: &str) -> [u8; 32] {
     *blake3::hash(secret.as_bytes()).as_bytes()
 }
 
-/// Formats a key record for a script's output, and marks a key that is not the minion's default
-/// test key.
+/// Formats a minion's key record for a script's output. Adds "(another key)" if the public key is
+/// not the one that the tests derive for that minion by default.
 fn format_key(record: &KeyRecord) -> String {
     let number = record.ordinal.map(|ordinal| format!("#{ordinal} ")).unwrap_or_default();
     let print = record.fingerprint().to_string();

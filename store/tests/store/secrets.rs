@@ -22,8 +22,11 @@ fn rotate(epoch: u64) -> Command {
     Command::Secret(SecretCommand::Rotate { epoch, secret_check: vec![7; 60] })
 }
 
-/// Builds the command that commits to a new state secret for `epoch`. It claims to come from the
-/// master id `drawer`, and is signed with the key of the master named `signer`.
+/// Builds the command that announces a new state secret (the key that the masters share) for
+/// `epoch`.
+///
+/// The command claims to come from the master with the id `drawer`, and is signed by the master
+/// named `signer`. The two differ in a forgery.
 fn draw_as(replica: &TestReplica, epoch: u64, drawer: u64, signer: &str) -> Command {
     let master_list = replica.tables.master_list().unwrap().decode_unverified().unwrap();
     let drawn =
@@ -31,7 +34,8 @@ fn draw_as(replica: &TestReplica, epoch: u64, drawer: u64, signer: &str) -> Comm
     Command::Secret(SecretCommand::Draw(drawn))
 }
 
-/// Applies master alpha's commitment to a new state secret for `epoch`.
+/// Applies the command with which master alpha announces a new state secret (the key that the
+/// masters share) for `epoch`.
 fn draw(replica: &mut TestReplica, epoch: u64) -> Applied {
     replica.run(draw_as(replica, epoch, 1, "alpha"))
 }
@@ -45,12 +49,12 @@ fn assert_refused(applied: Applied, expected: &str) {
     assert!(refused.contains(expected), "{refused}");
 }
 
-/// Returns a test CA key as a single share.
+/// Returns the test CA's entire private key, in the form of a single threshold share.
 fn whole_key() -> Share {
     Share::from_seed(&[5; 32].into())
 }
 
-/// Applies a new master list that is signed with [`whole_key`].
+/// Applies a new master list of `(id, name)` pairs, signed with the test CA key [`whole_key`].
 fn put_signed_by_key(replica: &mut TestReplica, version: u64, masters: &[(u64, &str)]) {
     replica
         .run(Command::Master(MasterCommand::MasterList {
@@ -115,8 +119,8 @@ fn sharing(number: u64, dealers: &[u64], holders: &[u64]) -> Sharing {
     Sharing::new(number, ids(dealers), ids(holders))
 }
 
-/// Builds the command that reports that alpha and beta now hold `shares` of the CA's key, from
-/// sharing number 2.
+/// Builds the command that completes split number 2 of the CA's key, after which the masters alpha
+/// and beta hold `shares`.
 fn complete_sharing(shares: &[Share]) -> Command {
     let shares = (1..).map(MasterId).zip(shares.iter().map(Share::public_key)).collect();
     Command::Secret(SecretCommand::Shared { holders: Holders { number: 2, threshold: 2, shares } })
@@ -141,6 +145,9 @@ fn two_masters(storage: &TestStorage) -> TestReplica {
     replica
 }
 
+/// Checks the rotation of the secret that all masters share, whose versions are called epochs.
+/// `draw` announces a new version, and `rotate` activates it. `[5; 32]` is the hash of a join token
+/// from the set-up.
 #[test]
 fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
     for storage in TestStorage::both() {
@@ -160,7 +167,7 @@ fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
         draw(&mut replica, 1).unwrap();
         assert!(
             matches!(replica.run(rotate(2)), Err(CommandError::Conflict(_))),
-            "one after the other"
+            "an epoch cannot be skipped"
         );
         assert_eq!(replica.run(rotate(1)), Ok(Reply::Done));
         assert_eq!(
@@ -171,11 +178,11 @@ fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
         assert_eq!(
             replica.tables.join_token_expiry(&[5; 32]).unwrap(),
             None,
-            "its secret could be worked out"
+            "rotation revokes the token, whose secret the removed master could derive"
         );
         assert!(
             matches!(replica.run(rotate(1)), Err(CommandError::Conflict(_))),
-            "of two leaders one wins"
+            "a second rotation to the same epoch is refused"
         );
     }
 }
@@ -189,7 +196,7 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
         assert_eq!(
             replica.tables.secret_epochs().unwrap().desired_epoch,
             1,
-            "asked twice, it is one"
+            "two requests cause one rotation"
         );
 
         let drawn_before = draw_as(&replica, 1, drawer, signer);
@@ -209,8 +216,8 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
     }
 }
 
-/// Checks proposals from the removed master beta. Each claims to come from alpha, which a hostile
-/// leader can arrange.
+/// Checks that the removed master beta cannot choose the next shared secret, even though its
+/// proposals claim to come from master alpha. A hostile leader can forge that claim.
 #[test]
 fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
     let mut replica = two_masters(&TestStorage::memory());
@@ -327,6 +334,8 @@ fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
     assert_eq!(replica.tables.ca_custody().unwrap().unwrap().accusations, [report(1, 2)]);
 }
 
+/// Submits forged master lists with `Plan`, the command that proposes the next list before it is
+/// signed.
 #[test]
 fn a_master_list_that_lets_one_master_impersonate_another_is_refused() {
     let mut replica = two_masters(&TestStorage::memory());
@@ -367,6 +376,9 @@ fn a_master_list_that_lets_one_master_impersonate_another_is_refused() {
     );
 }
 
+/// Checks pillar secrets, which are encrypted (sealed) under a version (epoch) of the secret that
+/// all masters share. `set(epoch, readers)` sets a value sealed under that epoch, the minions that
+/// may read it, or both.
 #[test]
 fn a_value_sealed_under_a_former_state_secret_is_refused_and_a_new_value_keeps_its_readers() {
     let set = |epoch: Option<u64>, readers: Option<&SecretReaders>| {

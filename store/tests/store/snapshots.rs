@@ -32,8 +32,8 @@ fn replica_with_jobs(storage: &TestStorage, jobs: u64) -> TestReplica {
     replica
 }
 
-/// Transfers up to `chunks` missing chunks of at most `len` bytes each. Returns whether the
-/// receiver then has all data.
+/// Transfers up to `chunks` missing chunks of a snapshot, of at most `len` bytes each. Returns
+/// whether the receiver then has all data.
 fn stream(from: &Snapshots, to: &IncomingSnapshot, len: usize, chunks: usize) -> bool {
     for _ in 0..chunks {
         let Some(piece) = to.missing().unwrap().into_iter().next() else { return true };
@@ -49,6 +49,8 @@ fn received_bytes(receiving: &IncomingSnapshot) -> u64 {
         - receiving.missing().unwrap().iter().map(|piece| piece.len).sum::<u64>()
 }
 
+/// Transfers a snapshot between two replicas, and restarts the receiver midway. `stream` takes the
+/// size and the maximum number of chunks, and returns whether the transfer is complete.
 #[test]
 fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
     for (source, target) in [
@@ -75,11 +77,13 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         // Encode and decode the manifest, as the network does, and transfer only a few chunks.
         let manifest = Manifest::decode(&snapshot.manifest.encode()).unwrap();
         let partial = receiving.receive(manifest.clone()).unwrap();
+
+        // Transfer five chunks of 700 bytes.
         assert!(!stream(&sending, &partial, 700, 5), "interrupted");
 
         let bytes_before = received_bytes(&partial);
         assert!(bytes_before > 0);
-        assert!(partial.finish().is_err(), "not whole yet");
+        assert!(partial.finish().is_err(), "the snapshot is still incomplete");
 
         // After a restart the receiver resumes where it stopped.
         drop(receiving);
@@ -88,7 +92,7 @@ fn a_snapshot_is_streamed_with_an_interruption_and_installed() {
         assert_eq!(
             received_bytes(&rest),
             bytes_before,
-            "{}: what had come before counts",
+            "{}: the bytes received earlier are retained",
             source.name
         );
         assert!(stream(&sending, &rest, 100_000, 1000));
@@ -121,23 +125,23 @@ fn a_file_that_was_corrupted_in_transit_is_received_again() {
     ] {
         let from = replica_with_jobs(&source, 5);
         let sending = snapshots(&source);
-        let made = sending.create(&from.tables).unwrap();
+        let created = sending.create(&from.tables).unwrap();
         let receiving = snapshots(&target);
-        let file = made.manifest.files.iter().max_by_key(|file| file.len).unwrap().clone();
-        let half = receiving.receive(made.manifest.clone()).unwrap();
-        let mut bytes = sending.read_chunk(&made.manifest.id, &file.name, 0, 100).unwrap();
+        let file = created.manifest.files.iter().max_by_key(|file| file.len).unwrap().clone();
+        let incoming = receiving.receive(created.manifest.clone()).unwrap();
+        let mut bytes = sending.read_chunk(&created.manifest.id, &file.name, 0, 100).unwrap();
         bytes[50] ^= 1;
-        half.write_chunk(&file.name, 0, &bytes).unwrap();
-        assert!(stream(&sending, &half, 100_000, 1000));
+        incoming.write_chunk(&file.name, 0, &bytes).unwrap();
+        assert!(stream(&sending, &incoming, 100_000, 1000));
 
-        let refused = half.finish().unwrap_err().to_string();
+        let refused = incoming.finish().unwrap_err().to_string();
         assert!(refused.contains(&file.name) && refused.contains("digest"), "{refused}");
         assert_eq!(receiving.current(), None);
 
-        let again = receiving.receive(made.manifest.clone()).unwrap();
+        let again = receiving.receive(created.manifest.clone()).unwrap();
         assert_eq!(again.missing().unwrap().len(), 1, "only that file");
         assert!(stream(&sending, &again, 100_000, 1000));
-        assert_eq!(again.finish().unwrap(), made);
+        assert_eq!(again.finish().unwrap(), created);
     }
 }
 
@@ -146,20 +150,20 @@ fn chunks_with_a_wrong_file_or_offset_are_refused() {
     let storage = TestStorage::memory();
     let from = replica_with_jobs(&storage, 1);
     let snapshots = snapshots(&storage);
-    let made = snapshots.create(&from.tables).unwrap();
+    let created = snapshots.create(&from.tables).unwrap();
     let other = TestStorage::memory();
     let to =
         Snapshots::open(other.engine.clone(), &other.dir("snapshots"), StoreHealth::new()).unwrap();
-    let receiving = to.receive(made.manifest.clone()).unwrap();
-    let file = &made.manifest.files[0];
+    let receiving = to.receive(created.manifest.clone()).unwrap();
+    let file = &created.manifest.files[0];
     assert!(receiving.write_chunk("../escape", 0, b"x").is_err());
-    assert!(receiving.write_chunk(&file.name, 5, b"x").is_err(), "a hole");
+    assert!(receiving.write_chunk(&file.name, 5, b"x").is_err(), "a chunk may not leave a gap");
     assert!(receiving.write_chunk(&file.name, file.len, b"x").is_err(), "beyond the end");
 
     receiving.write_chunk(&file.name, 0, b"abc").unwrap();
     receiving.write_chunk(&file.name, 0, b"abc").unwrap();
-    assert_eq!(receiving.missing().unwrap()[0].offset, 3, "a repeated piece is taken once");
-    assert!(snapshots.read_chunk(&made.manifest.id, "../CURRENT", 0, 9).is_err());
+    assert_eq!(receiving.missing().unwrap()[0].offset, 3, "a repeated chunk is stored once");
+    assert!(snapshots.read_chunk(&created.manifest.id, "../CURRENT", 0, 9).is_err());
     assert!(snapshots.read_chunk("00", &file.name, 0, 9).is_err());
 }
 
@@ -171,9 +175,9 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
         let mut ids = Vec::new();
         let mut first = None;
         for _ in 0..3 {
-            let made = snapshots.create(&replica.tables).unwrap();
-            ids.push(made.manifest.id.clone());
-            first.get_or_insert(made);
+            let created = snapshots.create(&replica.tables).unwrap();
+            ids.push(created.manifest.id.clone());
+            first.get_or_insert(created);
             replica.run(Command::Tick).unwrap();
         }
 
@@ -198,9 +202,9 @@ fn the_snapshot_before_the_current_one_stays_for_slow_receivers_and_older_ones_g
 fn a_torn_snapshot_is_not_served() {
     for storage in TestStorage::both() {
         let replica = replica_with_jobs(&storage, 2);
-        let made = snapshots(&storage).create(&replica.tables).unwrap();
-        let file = made.manifest.files.iter().find(|file| file.len > 0).unwrap();
-        let path = storage.dir("snapshots").join(&made.manifest.id).join(&file.name);
+        let created = snapshots(&storage).create(&replica.tables).unwrap();
+        let file = created.manifest.files.iter().find(|file| file.len > 0).unwrap();
+        let path = storage.dir("snapshots").join(&created.manifest.id).join(&file.name);
         storage.engine.remove(&path).unwrap();
         let refused =
             Snapshots::open(storage.engine.clone(), &storage.dir("snapshots"), StoreHealth::new())
@@ -211,10 +215,10 @@ fn a_torn_snapshot_is_not_served() {
     }
 }
 
-/// Checks that receiving a snapshot does not delete the files of a checkpoint in progress.
+/// Checks that receiving a snapshot does not delete the files of a RocksDB checkpoint in progress.
 ///
-/// A leader may send a snapshot while this master creates its own. The Jepsen mix `crashes` once
-/// found a checkpoint that had lost a file this way.
+/// A leader may send a snapshot while this master creates its own. A Jepsen run that crashes
+/// masters once found a checkpoint that had lost a file this way.
 #[test]
 fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     let source = TestStorage::rocks();
@@ -226,15 +230,16 @@ fn beginning_to_receive_leaves_a_checkpoint_under_way_alone() {
     target.engine.make_dir(file.parent().unwrap()).unwrap();
     target.engine.append_file(&file, b"linked a moment ago").unwrap();
     let _begun = receiving.receive(manifest).unwrap();
-    assert!(target.engine.file_len(&file).unwrap().is_some(), "it is the engine's");
+    assert!(target.engine.file_len(&file).unwrap().is_some(), "the checkpoint's file must remain");
 
     drop(receiving);
     drop(snapshots(&target));
     assert_eq!(target.engine.file_len(&file).unwrap(), None, "what a crash left is cleared away");
 }
 
-/// Checks the leftovers of an interrupted install on both engines, by laying them out by hand.
-/// [`crashes`](crate::crashes) tests every point of interruption.
+/// Checks that opening removes the leftovers of an interrupted snapshot install, on both storage
+/// engines. The leftovers are created by hand, whereas [`crashes`](crate::crashes) interrupts a
+/// real install at every step.
 #[test]
 fn the_leftovers_of_an_interrupted_install_are_removed() {
     for storage in TestStorage::both() {
@@ -283,12 +288,14 @@ fn the_leftovers_of_an_interrupted_install_are_removed() {
     }
 }
 
+/// Cuts the simulated power during a snapshot's transfer, after it, and after the install. `stream`
+/// takes the size and the maximum number of chunks, and returns whether the transfer is complete.
 #[test]
 fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let source = TestStorage::memory();
     let from = replica_with_jobs(&source, 4);
     let sending = snapshots(&source);
-    let made = sending.create(&from.tables).unwrap();
+    let created = sending.create(&from.tables).unwrap();
     let disk = MemoryEngine::new();
     let engine: Arc<dyn Engine> = Arc::new(disk.clone());
     let open_tables =
@@ -296,16 +303,16 @@ fn a_power_cut_after_an_install_leaves_the_installed_state() {
     let open_snapshots =
         || Snapshots::open(engine.clone(), Path::new("m/snapshots"), StoreHealth::new()).unwrap();
     let receiving = open_snapshots();
-    let half = receiving.receive(made.manifest.clone()).unwrap();
-    stream(&sending, &half, 500, 3);
+    let incoming = receiving.receive(created.manifest.clone()).unwrap();
+    stream(&sending, &incoming, 500, 3);
     disk.crash();
 
     // Chunks that were not synced are lost, so the transfer resumes from the data that remains.
     let receiving = open_snapshots();
-    let half = receiving.receive(made.manifest.clone()).unwrap();
-    assert!(stream(&sending, &half, 5000, 1000));
+    let incoming = receiving.receive(created.manifest.clone()).unwrap();
+    assert!(stream(&sending, &incoming, 5000, 1000));
 
-    let received: Snapshot = half.finish().unwrap();
+    let received: Snapshot = incoming.finish().unwrap();
     disk.crash();
     let receiving = open_snapshots();
     assert_eq!(receiving.current(), Some(received.clone()));
@@ -332,7 +339,7 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
         let file = &first.files[0].name;
         assert!(
             snapshots.read_chunk(&first.id, file, 0, 10).is_ok(),
-            "{}: a slow receiver goes on",
+            "{}: a pinned snapshot stays readable",
             storage.name
         );
 
@@ -343,18 +350,21 @@ fn a_snapshot_that_is_being_read_stays_however_many_newer_ones_are_made() {
         assert_eq!(
             storage.engine.list(&storage.dir("snapshots")).unwrap().len(),
             4,
-            "two, and what describes them"
+            "two snapshots and their manifests"
         );
     }
 }
 
+/// Checks that a transfer reuses the RocksDB table (SST) files that the receiver has from earlier
+/// snapshots. `stream` takes the size and the maximum number of chunks, and returns whether the
+/// transfer is complete.
 #[test]
 fn data_received_for_an_older_snapshot_is_not_sent_again() {
     let source = TestStorage::rocks();
     let target = TestStorage::rocks();
-    let mut from = replica_with_jobs(&source, 400);
+    let mut sender = replica_with_jobs(&source, 400);
     let sending = snapshots(&source);
-    let first = sending.create(&from.tables).unwrap().manifest;
+    let first = sending.create(&sender.tables).unwrap().manifest;
     let receiving = snapshots(&target);
     let partial = receiving.receive(first.clone()).unwrap();
 
@@ -369,25 +379,29 @@ fn data_received_for_an_older_snapshot_is_not_sent_again() {
     drop(partial);
 
     // A newer snapshot shares both files, so those bytes count as received.
-    from.run(Command::Tick).unwrap();
-    let second = sending.create(&from.tables).unwrap();
+    sender.run(Command::Tick).unwrap();
+    let second = sending.create(&sender.tables).unwrap();
     assert_ne!(second.manifest.id, first.id);
 
     let rest = receiving.receive(second.manifest.clone()).unwrap();
-    assert_eq!(received_bytes(&rest), complete_file.len + 1000, "tables that both have");
+    assert_eq!(
+        received_bytes(&rest),
+        complete_file.len + 1000,
+        "SST files shared by both snapshots are reused"
+    );
     assert!(stream(&sending, &rest, 100_000, 1000));
 
     let received = rest.finish().unwrap();
-    let to = target.open_tables();
-    receiving.install(&to, &received).unwrap();
-    assert_eq!(digest(&to), digest(&from.tables));
+    let target_tables = target.open_tables();
+    receiving.install(&target_tables, &received).unwrap();
+    assert_eq!(digest(&target_tables), digest(&sender.tables));
 
     let names = target.engine.list(&target.dir("snapshots")).unwrap();
     assert_eq!(names.len(), 2, "nothing is left of the first one: {names:?}");
 
     // A completely received snapshot is reused too, so the next one only transfers new files.
-    from.run(Command::Tick).unwrap();
-    let third = sending.create(&from.tables).unwrap();
+    sender.run(Command::Tick).unwrap();
+    let third = sending.create(&sender.tables).unwrap();
     let rest = receiving.receive(third.manifest.clone()).unwrap();
     assert!(
         received_bytes(&rest) >= complete_file.len + partial_file.len,
@@ -397,8 +411,8 @@ fn data_received_for_an_older_snapshot_is_not_sent_again() {
     );
 
     assert!(stream(&sending, &rest, 100_000, 1000));
-    receiving.install(&to, &rest.finish().unwrap()).unwrap();
-    assert_eq!(digest(&to), digest(&from.tables));
+    receiving.install(&target_tables, &rest.finish().unwrap()).unwrap();
+    assert_eq!(digest(&target_tables), digest(&sender.tables));
 }
 
 #[test]
@@ -407,7 +421,7 @@ fn a_concurrent_snapshot_never_contains_half_of_an_apply_call() {
     let mut replica = replica_with_jobs(&storage, 50);
     let snapshots = snapshots(&storage);
     let items: Vec<_> = (0..400).map(|_| replica.command_entry(Command::Tick)).collect();
-    let made = std::thread::scope(|scope| {
+    let created = std::thread::scope(|scope| {
         let tables = &replica.tables;
         let making =
             scope.spawn(|| (0..4).map(|_| snapshots.create(tables).unwrap()).collect::<Vec<_>>());
@@ -418,15 +432,15 @@ fn a_concurrent_snapshot_never_contains_half_of_an_apply_call() {
     });
 
     let first = items[0].index;
-    for snapshot in made {
+    for snapshot in created {
         let at = snapshot.manifest.applied;
-        assert_eq!((at + 1 - first) % 2, 0, "it stands between the two entries of one call: {at}");
+        assert_eq!((at + 1 - first) % 2, 0, "the snapshot splits one apply call: {at}");
         assert_eq!(snapshot.manifest.position, Some(format!("1.{at}").into_bytes()));
     }
 }
 
-/// Checks a race that the Jepsen mix `crashes` found. A master exited because it finished its own,
-/// older snapshot after it had received the leader's and before it had installed it.
+/// Checks a race that a Jepsen run with crashing masters found. A master exited because it finished
+/// its own, older snapshot between receiving and installing the leader's snapshot.
 #[test]
 fn an_older_snapshot_that_finishes_later_does_not_replace_a_newer_one() {
     let source = TestStorage::memory();

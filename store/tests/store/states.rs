@@ -30,6 +30,8 @@ fn populate(replica: &mut TestReplica) -> JobId {
     jid
 }
 
+/// Checks that reopening the tables of the replicated state rebuilds what is kept in memory. An
+/// ordinal is the number that a minion gets when its key is accepted.
 #[test]
 fn reopened_tables_are_unchanged_and_keep_working() {
     for storage in TestStorage::both() {
@@ -86,6 +88,8 @@ fn entries_come_in_order_and_without_a_gap() {
     assert!(matches!(after, StoreError::Broken), "a replica that has seen this must stop: {after}");
 }
 
+/// Applies the same commands one by one and in a single call, and compares the digests of the
+/// tables.
 #[test]
 fn the_grouping_of_entries_does_not_change_the_result() {
     let one = TestStorage::memory();
@@ -123,13 +127,10 @@ fn the_grouping_of_entries_does_not_change_the_result() {
 #[test]
 fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let disk = MemoryEngine::new();
-    let state =
+    let tables =
         Tables::open(Arc::new(disk.clone()), Path::new("m/state"), StoreHealth::new()).unwrap();
-    let mut replica = TestReplica {
-        tables: state,
-        next_index: 1,
-        now: LogicalTime::from_unix_micros(START_MICROS),
-    };
+    let mut replica =
+        TestReplica { tables, next_index: 1, now: LogicalTime::from_unix_micros(START_MICROS) };
     replica.enrol(&["a", "b"]);
     replica.tables.flush().unwrap();
     let flushed = replica.tables.applied_index();
@@ -144,14 +145,16 @@ fn a_crash_goes_back_to_the_last_flush_and_replaying_leads_to_the_same_state() {
     let refused = replica.tables.apply(&[]).unwrap_err();
     assert!(refused.to_string().contains("crashed"), "{refused}");
 
-    let state = Tables::open(Arc::new(disk), Path::new("m/state"), StoreHealth::new()).unwrap();
-    assert_eq!(state.applied_index(), flushed);
-    assert_eq!(state.counts().accepted, 2);
+    let tables = Tables::open(Arc::new(disk), Path::new("m/state"), StoreHealth::new()).unwrap();
+    assert_eq!(tables.applied_index(), flushed);
+    assert_eq!(tables.counts().accepted, 2);
 
-    state.apply(&items).unwrap();
-    assert_eq!(digest(&state), before);
+    tables.apply(&items).unwrap();
+    assert_eq!(digest(&tables), before);
 }
 
+/// Checks the search for each minion's newest job. The minions `a` to `d` have the numbers
+/// (ordinals) 1 to 4.
 #[test]
 fn the_newest_job_of_each_minion_is_found_within_the_scan_limit() {
     for storage in TestStorage::both() {
@@ -166,20 +169,23 @@ fn the_newest_job_of_each_minion_is_found_within_the_scan_limit() {
         let newest = open_later_job(&mut replica, 2);
 
         let all = replica.tables.accepted_ordinals();
-        let found = replica.tables.newest_jobs_of(&all, 1_000).unwrap();
+
+        // The second argument limits how many of the 102 jobs are scanned, newest first.
+        let newest_jobs = replica.tables.newest_jobs_of(&all, 1_000).unwrap();
         let expected = [(Ordinal(1), newer[99]), (Ordinal(2), newest), (Ordinal(3), old)];
         assert_eq!(
-            found.into_iter().collect::<Vec<_>>(),
+            newest_jobs.into_iter().collect::<Vec<_>>(),
             expected,
-            "{}: nothing was for the fourth",
+            "{}: the fourth minion has no job",
             storage.name
         );
 
-        let near: Vec<_> = replica.tables.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
+        let within_limit: Vec<_> =
+            replica.tables.newest_jobs_of(&all, 101).unwrap().into_keys().collect();
         assert_eq!(
-            near,
+            within_limit,
             [Ordinal(1), Ordinal(2)],
-            "{}: the oldest job was not looked at",
+            "{}: the oldest job is beyond the scan limit",
             storage.name
         );
     }
@@ -201,6 +207,8 @@ fn time_rises_with_every_proposal_and_no_stamp_turns_it_back() {
     assert_eq!(replica.tables.time().unix_micros(), START_MICROS + 100);
 }
 
+/// Checks that a command with a known request id gets its stored reply and is not executed again,
+/// until the id expires.
 #[test]
 fn a_repeated_request_gets_its_first_reply_for_a_day() {
     let mut replica = TestReplica::new(&TestStorage::memory());
@@ -222,8 +230,8 @@ fn a_repeated_request_gets_its_first_reply_for_a_day() {
     let second = send_request(&mut replica);
     assert_eq!((second.applied.clone(), second.effects), (first.applied, Vec::new()));
 
-    let (revision, answer) = replica.tables.stored_reply(request).unwrap().unwrap();
-    assert_eq!((revision, answer), (first.revision, second.applied));
+    let (revision, reply) = replica.tables.stored_reply(request).unwrap().unwrap();
+    assert_eq!((revision, reply), (first.revision, second.applied));
 
     // After a day the request id has expired, and the command is applied as a new one.
     replica.advance_seconds(2);
@@ -235,6 +243,8 @@ fn a_repeated_request_gets_its_first_reply_for_a_day() {
     );
 }
 
+/// Sends a job return of four parts from minion 1. The verdict is `Part` while the return is
+/// incomplete, and `Committed` once it is stored.
 #[test]
 fn a_long_return_is_put_together_from_its_parts_in_any_order() {
     for storage in TestStorage::both() {
@@ -322,6 +332,8 @@ fn incomplete_returns_are_handled_the_same_after_reopening() {
     assert_eq!(run(true), run(false));
 }
 
+/// Checks that an unusable return still counts as the minion's answer, so that the job does not
+/// wait for it. Minions are given by their numbers (ordinals).
 #[test]
 fn an_invalid_return_is_recorded_as_a_failure_with_the_reason() {
     let mut replica = TestReplica::new(&TestStorage::memory());
@@ -385,7 +397,7 @@ fn expiry_is_bounded_per_tick_and_comes_to_an_end() {
     assert_eq!(replica.tables.open_jobs(), [jid]);
 
     let second = replica.apply(Command::Tick).effects.len();
-    assert_eq!(second, 5000 - 4096 + 1, "the rest, and that the job is done");
+    assert_eq!(second, 5000 - 4096 + 1, "the remaining minions, plus JobDone");
     assert!(replica.tables.open_jobs().is_empty());
     assert!(
         replica
@@ -474,7 +486,7 @@ fn returns_keep_their_minion_id_after_the_key_is_deleted() {
     assert_eq!(
         replica.tables.ordinal_of(&minion_id("a")),
         Some(Ordinal(3)),
-        "a number is never given twice"
+        "an ordinal is never reused"
     );
 }
 
@@ -500,6 +512,8 @@ fn pages_of_jobs_come_newest_first() {
     let first = names(replica.tables.jobs(None, 4, false).unwrap());
     assert_eq!(first, jids[..4]);
     assert_eq!(names(replica.tables.jobs(first.last().copied(), 99, false).unwrap()), jids[4..]);
+
+    // With `true`, only open jobs are listed.
     assert_eq!(names(replica.tables.jobs(None, 99, true).unwrap()), jids[..3]);
 
     let done = &replica.tables.jobs(Some(jids[3]), 1, false).unwrap()[0];
@@ -520,7 +534,7 @@ fn one_address_cannot_use_up_the_limit_of_pending_keys() {
 
     let refused =
         (0..10).find_map(|number| replica.run(submit(&format!("x{number}"), "192.0.2.1")).err());
-    let refused = refused.expect("it does not get all").to_string();
+    let refused = refused.expect("one address must not get all 10 pending keys").to_string();
     assert!(refused.starts_with("5 keys from the same address are pending"), "{refused}");
 
     let is_full = |source: &str| replica.tables.check_pending(Some(&source.to_owned())).is_err();
@@ -533,7 +547,7 @@ fn one_address_cannot_use_up_the_limit_of_pending_keys() {
 
     replica.run(submit("x9", "192.0.2.1")).unwrap_err();
     replica.run(accept_key("x0")).unwrap();
-    replica.run(submit("x9", "192.0.2.1")).expect("a decision makes room");
+    replica.run(submit("x9", "192.0.2.1")).expect("accepting a key frees capacity");
 }
 
 /// Checks the quota for returns to unknown jobs (orphans). A minion can invent any number of them,
@@ -575,20 +589,20 @@ fn orphan_returns_are_limited_per_minion() {
 
     // The quota still applies after the tables are reopened.
     replica.tables.flush().unwrap();
-    let TestReplica { tables: state, next_index: next, now } = replica;
-    drop(state);
-    let mut replica = TestReplica { tables: storage.open_tables(), next_index: next, now };
+    let TestReplica { tables, next_index, now } = replica;
+    drop(tables);
+    let mut replica = TestReplica { tables: storage.open_tables(), next_index, now };
     assert!(
         !send_and_check_stored(&mut replica, 1, part_count)
             && send_and_check_stored(&mut replica, 2, part_count),
-        "a replica that starts anew decides alike"
+        "a reopened replica enforces the same quota"
     );
 
     replica.advance_seconds(2 * 24 * 3600);
     replica.run(Command::Tick).unwrap();
     assert!(
         send_and_check_stored(&mut replica, 1, part_count + 1),
-        "orphans that end give their place back"
+        "expired orphans free their quota"
     );
 }
 
@@ -635,6 +649,7 @@ fn commands_beyond_a_limit_are_refused() {
         "{refused}"
     );
 
+    // A job that targets no accepted minion is refused.
     let unknown = job(replica.now, 0, &[77], 1000);
     assert_eq!(
         replica.run(Command::Job(JobCommand::Open { job: sign(&unknown) })),

@@ -131,7 +131,8 @@ impl TestReplica {
         self.now = self.now.plus(std::time::Duration::from_secs(seconds));
     }
 
-    /// Submits and accepts the keys of the minions `names`, which get their ordinals in that order.
+    /// Submits and accepts the keys of the minions `names`, which get their ordinals (numeric ids)
+    /// in that order.
     pub fn enrol(&mut self, names: &[&str]) {
         for name in names {
             self.run(submit_key(name)).unwrap();
@@ -139,8 +140,8 @@ impl TestReplica {
         }
     }
 
-    /// Opens a `test.ping` job that the minions `ordinals` can accept for a minute. `slot` makes
-    /// the jid unique among jobs of the same time.
+    /// Opens a `test.ping` job that can be accepted for a minute, for the minions with the numeric
+    /// ids `ordinals`. `slot` is a number that distinguishes jids created at the same time.
     pub fn open_job(&mut self, slot: u64, ordinals: &[u32]) -> JobId {
         let job = job(self.now, slot, ordinals, 60_000);
         let jid = job.jid;
@@ -158,7 +159,7 @@ pub fn public_key(name: &str, number: u8) -> PublicKey {
     identity(name, number).public_key()
 }
 
-/// Returns the key pair whose public key [`public_key`] returns.
+/// Returns a deterministic key pair for `name`. Each `number` gives a different one.
 pub fn identity(name: &str, number: u8) -> Identity {
     let mut seed = *blake3::hash(name.as_bytes()).as_bytes();
     seed[0] = number;
@@ -198,7 +199,8 @@ pub fn reject_key(name: &str) -> Command {
     })
 }
 
-/// Builds the command with which the minion `name` reports its incarnation and the grain `os`.
+/// Builds the command with which the minion `name` reports the grain `os`. `incarnation` identifies
+/// the minion's installation, so a new value simulates a reinstall.
 pub fn report_grains(name: &str, incarnation: u64, os: &str) -> Command {
     let mut facts = Map::new();
     facts.insert("os".into(), os.into());
@@ -215,8 +217,8 @@ pub fn set_setting(name: &str, value: Value) -> Command {
     Command::Settings(SettingsCommand::Set { name: name.into(), value })
 }
 
-/// Builds a `test.ping` job for the minions `ordinals`. `slot` makes the jid unique among jobs of
-/// the same time.
+/// Builds a `test.ping` job for the minions with the numeric ids `ordinals`. `slot` is a number
+/// that distinguishes jids created at the same time `opened`.
 pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job {
     Job {
         cluster: cluster(),
@@ -259,19 +261,21 @@ pub fn return_parts(jid: JobId, outcome: &Outcome) -> Vec<ReturnPart> {
     ReturnPart::split(jid, outcome).unwrap()
 }
 
-/// Builds the command that records `parts` of a return from the minion `ordinal`.
+/// Builds the command that records `parts` of a return from the minion with the numeric id
+/// `ordinal`.
 pub fn record_return(ordinal: u32, parts: Vec<ReturnPart>) -> Command {
     let returns = parts.into_iter().map(|part| (Ordinal(ordinal), part)).collect();
     Command::Job(JobCommand::Record { returns })
 }
 
-/// Builds the command that records that the minion `ordinal` has accepted the job.
+/// Builds the command that records that the minion with the numeric id `ordinal` has accepted the
+/// job.
 pub fn accept_job(jid: JobId, ordinal: u32) -> Command {
     Command::Job(JobCommand::Accept { accepted: vec![(jid, Ordinal(ordinal))] })
 }
 
-/// Builds one command that records the acceptance of the job by the minion `accepted` and a return
-/// from the minion `returned`.
+/// Builds one command that records two events of the job: an acceptance by the minion with the
+/// numeric id `accepted`, and a return from the one with the id `returned`.
 pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
     let returns = return_parts(jid, &outcome("true", true))
         .into_iter()
@@ -280,8 +284,8 @@ pub fn deliver(jid: JobId, accepted: u32, returned: u32) -> Command {
     Command::Job(JobCommand::Deliver { accepted: vec![(jid, Ordinal(accepted))], returns })
 }
 
-/// Builds the command that renews an unchanged mine value, from the stamp `held` to `stamp`. Stamps
-/// are pairs of incarnation and counter.
+/// Builds the command that gives a minion's unchanged mine value a newer version: `stamp` replaces
+/// `held`. A version is a pair of incarnation (the id of the minion's installation) and counter.
 pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64)) -> Command {
     let stamp_of = |(incarnation, counter)| saltern_wire::mine::MineStamp { incarnation, counter };
     let held = stamp_of(held);
@@ -291,7 +295,11 @@ pub fn affirm(ordinal: u32, function: &str, held: (u64, u64), stamp: (u64, u64))
     Command::Mine(MineCommand::Affirm { affirmed })
 }
 
-/// Builds the command that reports a mine value. `stamp` is a pair of incarnation and counter.
+/// Builds the command that reports a mine value of the minion with the numeric id `ordinal`, or
+/// deletes it if `value` is `None`.
+///
+/// `stamp` is the value's version, a pair of incarnation (the id of the minion's installation) and
+/// counter.
 pub fn report_mine(
     ordinal: u32,
     function: &str,
@@ -370,7 +378,8 @@ pub fn bootstrap_at(level: u32) -> Command {
     })
 }
 
-/// Returns the content of the tables' `CURRENT` file when the instance directory `number` is live.
+/// Returns the content of the `CURRENT` file that names `state-<number>` as the directory of the
+/// live tables.
 pub fn current_file_content(number: u64) -> Vec<u8> {
     let name = format!("state-{number}");
     format!("{name} {:08x}\n", crc32c::crc32c(name.as_bytes())).into_bytes()

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most regions that get a forecast, because each forecast is a separate read. The command
-/// `saltern cluster forecast` covers the others.
+/// The maximum number of regions for which the start page forecasts the effect of their loss. Each
+/// forecast is a separate read. The command `saltern cluster forecast` covers the others.
 const FORECASTS_MAX: usize = 8;
 
 /// The most log entries that a follower may lag behind without a warning. A busy cluster always has
@@ -46,7 +46,8 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Returns the name of each region with a forecast for its loss. A single master gets no forecast.
+/// Returns the name of each region with a forecast of the effect of losing it. Returns nothing for
+/// a cluster of one master.
 async fn forecast_region_losses(api: &Arc<Api>, status: &ClusterStatus) -> Vec<(String, Forecast)> {
     if status.members.len() <= 1 {
         return Vec::new();
@@ -233,6 +234,7 @@ fn yes_or_no(yes: bool) -> Markup {
 
 /// Renders the masters, grouped by region.
 fn masters_table(status: &ClusterStatus) -> Markup {
+    // A leading `~` hides the column on narrow screens.
     let columns = [
         "Master",
         "Role",
@@ -261,6 +263,10 @@ fn masters_table(status: &ClusterStatus) -> Markup {
     table("Masters", &columns, rows)
 }
 
+/// Renders one master as a row of the table of masters.
+///
+/// The columns are its name, role, reachability, lag in log entries, round-trip time, connected
+/// minions, zone, API address and version.
 fn master_row(member: &MemberStatus) -> Markup {
     let role_tone = match member.role.as_str() {
         "leader" => Tone::Good,

@@ -12,10 +12,10 @@ use std::fmt::Display;
 /// The prefix that marks a column of a [`table`] as hidden on narrow screens.
 pub const WIDE_COLUMN: char = '~';
 
-/// Renders a section that the script keeps up to date.
+/// Renders a section that updates itself in the browser.
 ///
-/// The script fetches the page again and replaces the section with the one of the same `id`. All
-/// HTML is therefore rendered on the master.
+/// The web UI's JavaScript fetches the page again and replaces the section with the one of the same
+/// `id`. All HTML is therefore rendered on the master.
 pub fn live_section(id: &'static str, content: Markup) -> Markup {
     html! {
         section id=(id) data-live="" { (content) }

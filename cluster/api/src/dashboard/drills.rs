@@ -1,4 +1,4 @@
-//! The pages for drills: the list of reports, and one report in full.
+//! The pages for fault-injection drills: the list of reports, and one report in full.
 //!
 //! A report is treated as plain JSON, so that one written by any version can be shown. Known fields
 //! come first, and the others follow under their own names.
@@ -19,17 +19,19 @@ use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::{Map, Value};
 use std::sync::Arc;
 
-/// The fields that are shown next to the verdict, if the report has them and they are scalars.
+/// The fields of a drill's JSON report that are shown next to its pass or fail verdict, if they are
+/// present and scalar.
 const SUMMARY_FIELDS: [&str; 6] = ["scenario", "hypothesis", "started", "ended", "cluster", "seed"];
 
-/// The deepest level of a report that is rendered as lists and tables. Deeper values appear as
-/// JSON.
+/// The deepest level of a drill's JSON report that is rendered as lists and tables. Deeper values
+/// appear as JSON.
 const DEPTH_MAX: usize = 3;
 
 /// The most items that are shown of one array. This is enough for a timeline of several minutes.
 const ROWS_MAX: usize = 500;
 
-/// Serves `GET /ui/drills`. Fails if the API cannot list the reports.
+/// Serves `GET /ui/drills`, the list of reports of fault-injection drills. Fails if the API cannot
+/// list them.
 pub async fn list(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -43,7 +45,7 @@ pub async fn list(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Renders the list of the reports that this master has received.
+/// Renders the list of the reports of fault-injection drills that this master has received.
 pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
     let columns = ["Report", "Scenario", "Verdict", "Begun"];
 
@@ -100,7 +102,8 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Renders one report: the summary, the remaining scalars, and a section for each nested value.
+/// Renders the JSON report of a drill (a fault-injection exercise): the summary, the remaining
+/// scalars, and a section for each nested value.
 pub(super) fn show_body(report: &Value) -> Markup {
     let Value::Object(fields) = report else { return json::full(report) };
 
@@ -115,6 +118,8 @@ pub(super) fn show_body(report: &Value) -> Markup {
         }
     }
 
+    // The fields of the report itself are at the first level of nesting.
+    let depth = 1;
     html! {
         dl class="facts" {
             (fact("Verdict", verdict_badge(report["verdict"].as_str())))
@@ -124,10 +129,10 @@ pub(super) fn show_body(report: &Value) -> Markup {
                 }
             }
         }
-        @if !scalars.is_empty() { (render_object(&scalars, 1)) }
+        @if !scalars.is_empty() { (render_object(&scalars, depth)) }
         @for (name, value) in sections {
             h2 { (field_label(name)) }
-            (render_field(name, value, 1))
+            (render_field(name, value, depth))
         }
     }
 }

@@ -24,7 +24,8 @@ pub async fn show(State(api): State<Arc<Api>>, viewer: Viewer) -> Response {
     page.respond(&api, &viewer)
 }
 
-/// Renders the filter and the empty table.
+/// Renders the events page: a filter for tags and an empty table, which the browser's script fills
+/// from the event stream.
 fn body() -> Markup {
     let tag_filter = html! {
         input id="tag" placeholder="salt/job" spellcheck="false" autocapitalize="off";

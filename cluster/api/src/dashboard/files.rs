@@ -36,7 +36,11 @@ struct Replicas {
     survey: Survey,
 }
 
-/// Serves `GET /ui/files`. Fails with `NotFound` if the requested environment does not exist.
+/// Serves `GET /ui/files`: an overview of all file and pillar environments, or the details of the
+/// one that the query names.
+///
+/// Extracting `Fresh` waits until this master's state is as recent as the request demands. Fails
+/// with `NotFound` if the requested environment does not exist.
 pub async fn show(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -45,6 +49,8 @@ pub async fn show(
 ) -> Result<Response, HttpError> {
     let answer = api.read(|_, tables| Ok(tables.environments())).await?;
     let (freshness, environments) = Freshness::split(answer);
+
+    // Find out which masters hold which file revisions.
     let masters = api.master_list().map(|list| list.masters.clone()).unwrap_or_default();
     let replicas = Replicas { masters, survey: api.files.survey().await };
 

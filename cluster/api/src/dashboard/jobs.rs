@@ -63,8 +63,8 @@ pub async fn list(
         ..job::JobListQuery::default()
     };
 
-    let answer = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
-    let (freshness, jobs) = Freshness::split(answer);
+    let response = job::list(State(Arc::clone(&api)), operator, Query(query), fresh).await?;
+    let (freshness, jobs) = Freshness::split(response);
     let now = freshness.now(&api);
 
     let page = Page {
@@ -91,6 +91,7 @@ pub(super) fn list_body(
         if only_open { path.query("active", "true") } else { path }
     });
 
+    // A leading `~` hides the column on narrow screens.
     let columns = ["Job", "Function", "Target", "~By", "Opened", "State", "Returned"];
     let list = html! {
         @if page.jobs.is_empty() {
@@ -217,8 +218,9 @@ pub async fn show(
     Query(parameters): Query<ShowParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
-    let (freshness, view) = Freshness::split(answer);
+    let response =
+        job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
+    let (freshness, view) = Freshness::split(response);
     let now = freshness.now(&api);
     let job = &view.summary;
 
@@ -226,8 +228,9 @@ pub async fn show(
     // they are listed like those of any other job.
     let changes = if states::returns_state_results(&job.function) {
         let state = State(Arc::clone(&api));
-        let answer = changes::show(state, operator, PathPart(jid), Fresh::already_checked()).await;
-        answer.ok().map(|answer| answer.0.value)
+        let response =
+            changes::show(state, operator, PathPart(jid), Fresh::already_checked()).await;
+        response.ok().map(|response| response.0.value)
     } else {
         None
     };
@@ -244,8 +247,9 @@ pub async fn show(
     Ok(page.respond(&api, &viewer))
 }
 
-/// Renders one job: its summary, the minions that have not returned, and then either `changes` or
-/// the plain returns.
+/// Renders one job: its summary, the minions that have not returned, and its results. The results
+/// are `changes` (the distinct changes of a state run) if given, and otherwise each minion's
+/// return.
 pub(super) fn show_body(
     viewer: &Viewer,
     view: &JobView,
@@ -375,6 +379,7 @@ fn returns(view: &JobView, after: &str) -> Markup {
     let mut sorted: Vec<(&MinionId, &ReturnView)> = view.returns.iter().collect();
     sorted.sort_by_key(|(minion, result)| (result.success, *minion));
 
+    // Start just past `after`, or at the top if that minion has no return.
     let previous = sorted.iter().position(|(minion, _)| minion.as_str() == after);
     let remaining = &sorted[previous.map_or(0, |index| index + 1)..];
     let shown = &remaining[..remaining.len().min(ROWS_MAX)];
@@ -382,6 +387,8 @@ fn returns(view: &JobView, after: &str) -> Markup {
     let jid = view.summary.jid;
     let total = plural(sorted.len(), "return");
     let caption = format!("{} of {total}, what failed first", shown.len());
+
+    // A leading `~` hides the column on narrow screens.
     let columns = ["Minion", "State", "Value", "~Exit code", "~Took", "~Through"];
     html! {
         h2 { "Returned" }
@@ -426,8 +433,8 @@ pub async fn show_result(
 ) -> Result<Response, HttpError> {
     let minion = MinionId::new(minion)?;
     let returns = Returns::Shortened(Some(minion.clone()));
-    let answer = job::view(&api, operator.0.clone(), &jid, returns, fresh).await?;
-    let (freshness, view) = Freshness::split(answer);
+    let response = job::view(&api, operator.0.clone(), &jid, returns, fresh).await?;
+    let (freshness, view) = Freshness::split(response);
 
     let jid = view.summary.jid;
     if !view.minions.contains(&minion) {
@@ -436,7 +443,8 @@ pub async fn show_result(
         return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
 
-    let answer = history::show(
+    // Get the history of this result from the handler of the JSON API.
+    let response = history::show(
         State(Arc::clone(&api)),
         operator,
         PathPart(jid.to_string()),
@@ -444,7 +452,7 @@ pub async fn show_result(
         Fresh::already_checked(),
     )
     .await?;
-    let (_, history) = Freshness::split(answer);
+    let (_, history) = Freshness::split(response);
 
     let title = format!("{minion} in job {jid}");
     let is_pending = !view.returns.contains_key(&minion);
@@ -559,8 +567,9 @@ pub async fn confirm(
     Query(parameters): Query<ConfirmParameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
-    let (freshness, view) = Freshness::split(answer);
+    let response =
+        job::view(&api, operator.0.clone(), &jid, Returns::Shortened(None), fresh).await?;
+    let (freshness, view) = Freshness::split(response);
 
     // The form carries the request id, so submitting it twice acts only once.
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
@@ -610,6 +619,8 @@ fn confirm_body(
             (fact("Returned", html! { (job.returned) " of " (job.targeted) }))
         }
         p { (consequences) }
+
+        // The "form key" is the session's CSRF token.
         form method="post" action=(job_path(job.jid).segment("change")) {
             (form_key_field(viewer))
             (hidden_field("operation", action.as_str()))

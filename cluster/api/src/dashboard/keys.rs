@@ -28,17 +28,20 @@ use saltern_wire::{LogicalTime, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// The most keys in one table and in one decision. A person cannot compare more fingerprints.
+/// The maximum number of minion keys that one table shows, or that can be accepted, rejected or
+/// deleted at once. A person cannot compare more fingerprints.
 const ROWS_MAX: usize = 100;
 
-/// The number of request ids reserved for each key of a decision. Every log entry needs its own
-/// id, and deciding one key always takes fewer entries than this.
+/// The number of request ids reserved for each minion key when several are accepted, rejected or
+/// deleted at once. Every log entry needs its own id, and one key always takes fewer entries than
+/// this.
 const REQUEST_IDS_PER_KEY: u32 = 16;
 
 /// The separator between minion id and fingerprint in a form value. It cannot occur in an id.
 const SEPARATOR: char = ':';
 
-/// The sections of the list: the state of their keys, the heading, and the text if there are none.
+/// The sections of the list of minion keys. Each has the state of its keys, its heading, and the
+/// text to show if it is empty.
 const SECTIONS: [(KeyState, &str, &str); 4] = [
     (KeyState::Pending, "To be decided", "No key waits for a decision."),
     (KeyState::Accepted, "Accepted", "No key is accepted."),
@@ -68,8 +71,8 @@ pub async fn list(
     Query(parameters): Query<Parameters>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
-    let answer = key::list(State(Arc::clone(&api)), operator, fresh).await?;
-    let (freshness, keys) = Freshness::split(answer);
+    let response = key::list(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, keys) = Freshness::split(response);
     let now = freshness.now(&api);
 
     let page = Page {
@@ -119,7 +122,8 @@ pub(super) fn list_body(
     })
 }
 
-/// Renders the outcome of the decision that redirected to this page, if there was one.
+/// Renders how many minion keys were just accepted, rejected or deleted, if such an action
+/// redirected to this page.
 fn success_notice(parameters: &Parameters) -> Markup {
     let outcome = match parameters.done.as_str() {
         "accept" => "accepted",
@@ -225,9 +229,11 @@ fn fingerprint(key: &KeyView) -> Markup {
     html! { code class="print" title=(digits) { (groups.join(" ")) } }
 }
 
-/// Serves `GET /ui/keys/decide`, which describes a decision and asks for confirmation.
+/// Serves `GET /ui/keys/decide`, which asks for confirmation before minion keys are accepted,
+/// rejected or deleted.
 ///
-/// Fails if the decision is unknown, or if [`find_selected`] rejects the selection.
+/// Fails if the action is unknown, if a selected key no longer exists, or if none or too many are
+/// selected.
 pub async fn confirm(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -235,13 +241,14 @@ pub async fn confirm(
     Query(parameters): Query<Vec<(String, String)>>,
     fresh: Fresh,
 ) -> Result<Response, HttpError> {
+    // The query is a list of pairs, because `key` occurs once for each selected key.
     let values_of = |wanted: &'static str| {
         parameters.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value.as_str())
     };
     let decision = parse_decision(values_of("decision").next().unwrap_or_default())?;
 
-    let answer = key::list(State(Arc::clone(&api)), operator, fresh).await?;
-    let (freshness, keys) = Freshness::split(answer);
+    let response = key::list(State(Arc::clone(&api)), operator, fresh).await?;
+    let (freshness, keys) = Freshness::split(response);
     let selected = find_selected(&keys, values_of("key"))?;
 
     // The form carries the request id, so submitting it twice acts only once.
@@ -281,6 +288,7 @@ pub(super) fn confirm_body(
     html! {
         p { (consequences(decision)) }
         (table("These keys", &["Minion", "Now", "Fingerprint"], rows))
+        // The "form key" is the session's CSRF token. The `key` fields are the minion keys.
         form method="post" action="/ui/keys/decide" {
             (form_key_field(viewer))
             (hidden_field("decision", decision_name(decision)))
@@ -324,10 +332,11 @@ fn state_badge(state: KeyState) -> Markup {
     }
 }
 
-/// Serves `POST /ui/keys/decide` by applying the decision to each key and redirecting to the list.
+/// Serves `POST /ui/keys/decide` by accepting, rejecting or deleting each selected minion key, and
+/// redirecting to the list.
 ///
-/// Fails if the form is invalid, or if the API rejects the decision for a key. The keys before
-/// that one stay decided.
+/// Fails if the form is invalid, or if the API refuses the change for a key. The keys before that
+/// one stay changed.
 pub async fn decide(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -343,21 +352,25 @@ pub async fn decide(
 
     let mut changed_count = 0;
     let mut revision = 0;
+
+    // Call the handler of the JSON API once for each key. Every log entry needs its own request id,
+    // so each key gets a range of ids derived from the form's id.
     for (index, select) in (0_u32..).zip(keys) {
         let state = State(Arc::clone(&api));
         let operator = Extension(operator.clone());
         let request =
             ClientRequestId::new(step_request_id(request_id, index * REQUEST_IDS_PER_KEY));
 
-        // The confirmation page showed each key's state, so the user also means decided keys.
+        // The confirmation page showed each key's state, so the action also applies to keys that
+        // were already accepted or rejected.
         let body = JsonBody(KeyDecision { select, include_decided: true });
 
-        let answer = match decision {
+        let response = match decision {
             Decision::Accept => key::accept(state, operator, request, body).await?,
             Decision::Reject => key::reject(state, operator, request, body).await?,
             Decision::Delete => key::delete(state, operator, request, body).await?,
         };
-        let (freshness, changes) = Freshness::split(answer);
+        let (freshness, changes) = Freshness::split(response);
         changed_count += changes.changed.len();
         revision = freshness.revision.max(revision);
     }
@@ -370,7 +383,8 @@ pub async fn decide(
     Ok(redirect(&list_path))
 }
 
-/// Parses a value made by [`form_value`]. Fails if the separator is missing or the id is invalid.
+/// Parses a form value of the form `minion:fingerprint`, which identifies a minion key. Fails if
+/// the separator is missing or the id is invalid.
 pub(super) fn parse_form_value(chosen: &str) -> Result<KeySelection, HttpError> {
     let Some((minion, fingerprint)) = chosen.split_once(SEPARATOR) else {
         let message = format!("{chosen:?} names no key: go back and choose from the list again");
@@ -379,7 +393,8 @@ pub(super) fn parse_form_value(chosen: &str) -> Result<KeySelection, HttpError> 
     Ok(KeySelection::Key { minion: minion.parse()?, fingerprint: fingerprint.to_owned() })
 }
 
-/// Parses a name made by [`decision_name`]. Fails with `Invalid` for any other text.
+/// Parses `accept`, `reject` or `delete` as a decision about a minion key. Fails with `Invalid` for
+/// any other text.
 pub(super) fn parse_decision(name: &str) -> Result<Decision, HttpError> {
     match name {
         "accept" => Ok(Decision::Accept),
@@ -410,7 +425,8 @@ fn decision_label(decision: Decision) -> &'static str {
     }
 }
 
-/// Looks up the keys that the user selected. Each of `names` is a value made by [`form_value`].
+/// Looks up the minion keys that the user selected. Each of `names` has the form
+/// `minion:fingerprint`.
 ///
 /// Fails with `NotFound` if a key no longer exists, and with `Invalid` if the selection is empty
 /// or has more than [`ROWS_MAX`] keys.

@@ -54,7 +54,7 @@ pub enum Tab {
     Mine,
     /// The event stream.
     Events,
-    /// Reports of drills.
+    /// Reports of fault-injection drills.
     Drills,
     /// No entry. The sign-in page and error pages use this.
     None,
@@ -69,7 +69,8 @@ pub struct Freshness {
     pub as_of: LogicalTime,
     /// The last log index that the master had applied.
     pub revision: u64,
-    /// The time since the master last heard from a majority, if its lease has expired.
+    /// The time since the master last heard from a majority, in milliseconds. It is `None` if that
+    /// was recent enough for its data to count as current.
     pub stale_ms: Option<u64>,
 }
 
@@ -113,7 +114,7 @@ pub fn all_events() -> Path {
     Path::new("/ui/stream/events")
 }
 
-/// The content of one page, without the frame.
+/// The content of one web UI page, without the shared header, navigation and footer.
 pub struct Page<'a> {
     /// The page's heading, which is also its title.
     pub title: &'a str,
@@ -133,7 +134,8 @@ impl Page<'_> {
         self.render(Some(viewer), &other_masters(api)).into_response()
     }
 
-    /// Renders the page in its frame. Without a `viewer`, the frame has no navigation.
+    /// Renders the complete page with its header and footer, which links to the `others` masters.
+    /// Without a signed-in `viewer`, the page has no navigation.
     pub fn render(&self, viewer: Option<&Viewer>, others: &[OtherMaster]) -> Document {
         let stale_ms = self.freshness.as_ref().and_then(|freshness| freshness.stale_ms);
 

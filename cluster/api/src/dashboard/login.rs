@@ -35,7 +35,8 @@ pub async fn show(State(api): State<Arc<Api>>, Query(parameters): Query<Paramete
     page(&api, &parameters.to, None)
 }
 
-/// Renders the sign-in page. `problem` explains why the previous attempt failed.
+/// Renders the sign-in page. `destination` is the page to open afterwards, and `problem` explains
+/// why the previous attempt failed.
 pub(super) fn page(api: &Api, destination: &str, problem: Option<&str>) -> Document {
     let page = Page {
         title: "Sign in",
@@ -49,7 +50,8 @@ pub(super) fn page(api: &Api, destination: &str, problem: Option<&str>) -> Docum
     page.render(None, &[])
 }
 
-/// Renders the sign-in form of the master called `master`.
+/// Renders the sign-in form of the master called `master`. `destination` is the page to open
+/// afterwards, and `problem` explains why the previous attempt failed.
 pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Markup {
     let token_input = html! {
         input type="password" name="token" id="token"
@@ -86,7 +88,8 @@ fn safe_destination(destination: &str) -> &str {
 
 /// Serves `POST /ui/login` by starting a session. Middleware has already verified the token.
 ///
-/// Fails with `NoQuorum` if this master does not have the state secret yet.
+/// Fails with `NoQuorum` if this master does not yet have the cluster's secret from which the
+/// cookie's encryption key is derived.
 pub async fn sign_in(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -128,6 +131,9 @@ pub async fn sign_out(
         .with_id(request_id)
         .within(SIGN_OUT_TIMEOUT);
     let result = api.consensus.propose(proposal).await;
+
+    // The outer error means that no commit was confirmed. The inner error means that the state
+    // machine rejected the command.
     let failure = match result.map(|committed| committed.applied) {
         Ok(Ok(_)) => None,
         Ok(Err(rejection)) => Some(rejection.to_string()),
@@ -146,6 +152,7 @@ pub async fn sign_out(
         }
     };
 
+    // Remote callers always use TLS, and local ones use the Unix socket.
     let is_tls = matches!(caller, Some(Extension(Caller::Remote { .. })));
     if let Some(cookie) = expired_cookie(is_tls) {
         response.headers_mut().insert(header::SET_COOKIE, cookie);

@@ -37,7 +37,7 @@ pub struct Parameters {
     /// A glob that the minion's id must match.
     #[serde(default)]
     id: String,
-    /// The presence that the minion must have, such as `connected`.
+    /// The connection status that the minion must have, such as `connected`.
     #[serde(default)]
     presence: String,
     /// The name of the master that the minion must be connected to.
@@ -110,6 +110,8 @@ pub(super) fn list_body(
     minions.truncate(ROWS_MAX);
 
     let caption = format!("{} of {matching_count} that were asked for", minions.len());
+
+    // A leading `~` hides the column on narrow screens.
     let columns = ["Minion", "Presence", "Master", "Since", "~Round trip", "~Version", "~Last job"];
     let results = html! {
         p { (connection_summary(list)) }
@@ -190,7 +192,7 @@ fn minion_row(minion: &MinionView, now: LogicalTime) -> Markup {
     }
 }
 
-/// Renders the time since which the minion has had its current presence.
+/// Renders the time since which the minion has had its current connection status.
 fn since(minion: &MinionView, now: LogicalTime) -> Markup {
     html! {
         @if let Some(time) = minion.since { (timestamp_with_age(time, now)) } @else { (NO_VALUE) }

@@ -88,8 +88,9 @@ const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
 /// The largest JSON error that is read in order to show it as a page.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 
-/// Builds the routes of the web UI. Of the layers on a route, the one added last runs first.
-pub fn router(api: &Arc<Api>, patience: DeadlineState) -> Router<Arc<Api>> {
+/// Builds the routes of the web UI. `deadline` limits how long a request may take. Of the
+/// middleware layers on a route, the one added last runs first.
+pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     let viewer_pages = Router::new()
         .route("/ui/", get(cluster::show))
         .route("/ui/minions", get(minions::list))
@@ -116,7 +117,7 @@ pub fn router(api: &Arc<Api>, patience: DeadlineState) -> Router<Arc<Api>> {
         .route_layer(require_role(Role::Viewer))
         .merge(operator_pages.route_layer(require_role(Role::Operator)))
         .merge(admin_pages.route_layer(require_role(Role::Admin)))
-        .route_layer(from_fn_with_state(patience.clone(), enforce_deadline))
+        .route_layer(from_fn_with_state(deadline.clone(), enforce_deadline))
         .route_layer(from_fn_with_state(Arc::clone(api), render_errors));
 
     // Streams have no deadline. They end when the session does.
@@ -131,9 +132,10 @@ pub fn router(api: &Arc<Api>, patience: DeadlineState) -> Router<Arc<Api>> {
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
         .route_layer(from_fn_with_state(Arc::clone(api), session::require_session));
 
+    // Signing in needs no session. The token from the form is authenticated instead.
     let signing_in = Router::new()
         .route("/ui/login", post(login::sign_in))
-        .route_layer(from_fn_with_state(patience, enforce_deadline))
+        .route_layer(from_fn_with_state(deadline, enforce_deadline))
         .route_layer(from_fn_with_state(api.authenticator().clone(), authorise))
         .route_layer(from_fn_with_state(Arc::clone(api), session::read_sign_in_form));
 

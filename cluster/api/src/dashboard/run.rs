@@ -72,6 +72,8 @@ pub async fn show(
     // The preview's form carries the request id, so submitting it twice starts only one job.
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
 
+    // Resolve the target to ordinals, the numbers by which the tables identify accepted minions.
+    // Then look up their ids.
     let kind = parse_target_kind(&parameters.kind)?;
     let target = Target { kind, expression: parameters.target.clone() };
     let (ordinals, _) = if is_filled_in {
@@ -80,7 +82,7 @@ pub async fn show(
         Default::default()
     };
 
-    let answer = api
+    let response = api
         .read(move |_, tables| {
             let mut minions: Vec<MinionId> = ordinals
                 .iter()
@@ -93,7 +95,7 @@ pub async fn show(
             Ok(minions)
         })
         .await?;
-    let (freshness, minions) = Freshness::split(answer);
+    let (freshness, minions) = Freshness::split(response);
 
     let (title, body) = if is_filled_in {
         ("Run this?", confirm_body(&viewer, &parameters, &minions, request_id))
@@ -107,16 +109,16 @@ pub async fn show(
 /// Parses the form's name for a kind of target. An empty name means a glob.
 ///
 /// Fails with `Invalid` if the name is unknown.
-pub(super) fn parse_target_kind(word: &str) -> Result<TargetKind, HttpError> {
-    if word.is_empty() {
+pub(super) fn parse_target_kind(kind_name: &str) -> Result<TargetKind, HttpError> {
+    if kind_name.is_empty() {
         return Ok(TargetKind::Glob);
     }
-    if let Some((_, _, kind)) = TARGET_KINDS.iter().find(|(name, ..)| *name == word) {
+    if let Some((_, _, kind)) = TARGET_KINDS.iter().find(|(name, ..)| *name == kind_name) {
         return Ok(*kind);
     }
 
     let names = TARGET_KINDS.map(|(name, ..)| name);
-    let message = format!("{word:?} is no kind of target: {}", names.join(", "));
+    let message = format!("{kind_name:?} is no kind of target: {}", names.join(", "));
     Err(HttpError::new(ApiErrorCode::Invalid, message))
 }
 
@@ -182,6 +184,7 @@ pub(super) fn confirm_body(
             (fact("Target", code(&parameters.target)))
             (fact("Minions", minions.len()))
             @if !parameters.arguments.trim().is_empty() {
+                // HTML drops the first newline in a `pre`, so add one to preserve the user's own.
                 (fact("Arguments", html! { pre { "\n" (parameters.arguments) } }))
             }
         }
@@ -191,6 +194,7 @@ pub(super) fn confirm_body(
         } @else {
             (minion_names(minions))
             form method="post" action="/ui/run" {
+                // The "form key" is the session's CSRF token.
                 (form_key_field(viewer))
                 (hidden_field("kind", &parameters.kind))
                 (hidden_field("target", &parameters.target))

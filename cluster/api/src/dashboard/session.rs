@@ -44,7 +44,8 @@ use std::time::Duration;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// The longest that a session lasts, even if its token lasts longer: one shift and its handover.
+/// The maximum lifetime of a web UI session, even if its API token lasts longer. It covers one work
+/// shift and its handover.
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// The interval at which an event stream checks that its session is still active.
@@ -87,7 +88,8 @@ impl Drop for Session {
 }
 
 impl Session {
-    /// Starts a session for a client that presented `token`. `form_key` must be random.
+    /// Starts a web UI session for a client that presented the API `token`. `form_key` becomes the
+    /// session's CSRF token, and must be random.
     pub fn new(token: &str, form_key: [u8; 16], now: LogicalTime) -> Self {
         Self {
             token: token.to_owned(),
@@ -96,8 +98,8 @@ impl Session {
         }
     }
 
-    /// Returns the id under which a sign-out is recorded. It is a hash of the form key, so it is
-    /// unique and does not reveal the key.
+    /// Returns the id under which a sign-out is recorded. It is a hash of the session's CSRF token,
+    /// so it is unique and does not reveal that token.
     fn id(&self) -> [u8; 16] {
         let mut id = [0; 16];
         blake3::Hasher::new_derive_key("saltern 2026 ended session")
@@ -195,9 +197,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
     }
 }
 
-/// Returns the cipher for cookies, or `None` if this master does not have the state secret yet.
+/// Returns the cipher for session cookies, or `None` if this master does not yet have the cluster's
+/// state secret, from which the cipher's key is derived.
 ///
-/// Rotating the state secret changes the key, and thereby signs every user out.
+/// Rotating the state secret therefore signs every user out.
 fn cookie_sealer(api: &Api) -> Option<Sealer> {
     let secret = api.credentials.ring.current_secret(&api.consensus.tables().ca()?)?;
     Some(Sealer::new(blake3::derive_key("saltern 2026 page session", secret.as_slice())))
@@ -216,6 +219,8 @@ pub async fn require_session(
     let (mut parts, body) = request.into_parts();
     let is_tls = matches!(parts.extensions.get::<Caller>(), Some(Caller::Remote { .. }));
 
+    // The session is stored, encrypted, in the cookie itself. A cookie that cannot be decrypted
+    // counts as no session.
     let session = find_cookie(&parts.headers, is_tls)
         .and_then(|cookie| Session::open(&cookie_sealer(&api)?, cookie, api.consensus.now()))
         .filter(|session| session.is_active(&api));
@@ -281,7 +286,7 @@ pub async fn read_sign_in_form(
 ) -> Response {
     let (mut parts, body) = request.into_parts();
 
-    // There is no session yet, and so no form key. Only the origin can be checked.
+    // There is no session yet, and so no CSRF token. Only the origin can be checked.
     if let Err(error) = check_origin(&parts.headers) {
         return error.into_response();
     }
@@ -317,7 +322,8 @@ pub async fn read_sign_in_form(
 
 /// Returns the `Set-Cookie` value that stores `session` in the browser.
 ///
-/// Returns `None` if this master does not have the state secret yet.
+/// Returns `None` if this master does not yet have the cluster's secret from which the cookie's
+/// encryption key is derived.
 pub fn session_cookie(api: &Api, session: &Session, is_tls: bool) -> Option<HeaderValue> {
     let sealed = session.seal(&cookie_sealer(api)?, draw(api.io.entropy.as_ref()))?;
     set_cookie(&sealed, SESSION_LIFETIME, is_tls)
@@ -385,7 +391,8 @@ fn bearer_header(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// Reads a form. Fails with `Denied` unless a page of `session` on this host sent it.
+/// Reads a posted form and checks it against cross-site request forgery. Fails with `Denied` unless
+/// its origin is this host and it contains the CSRF token of `session`.
 async fn read_checked_form(
     headers: &HeaderMap,
     body: Body,
@@ -505,6 +512,8 @@ mod tests {
         assert!(Session::open(&this_cluster, "", time(100)).is_none());
     }
 
+    /// Checks the CSRF protection: a form needs the session's `form_key` (its CSRF token) and an
+    /// `Origin` header that matches the host. Oversized forms are refused too.
     #[tokio::test]
     async fn a_form_is_accepted_only_from_a_page_of_its_session() {
         let session = Session::new("a-token", [1; 16], time(100));
@@ -512,6 +521,8 @@ mod tests {
         let host = ("host", "10.0.0.1:4511");
         let same_origin = [host, ("origin", "https://10.0.0.1:4511")];
 
+        // Each case has the request's headers, its body, and the expected error code, or `None` if
+        // the form must be accepted.
         for (sent_headers, body, expected_code) in [
             (&same_origin[..], format!("form_key={key}&key=a&key=b"), None),
             (&same_origin, "key=a".to_owned(), Some(ApiErrorCode::Denied)),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 // The following limits keep a page small enough that the browser does not stall.
 
-/// The most entries in a list that makes up the page, such as the states of a run.
+/// The maximum number of entries in a page's main list, such as the Salt states of one run.
 const ENTRIES_MAX: usize = 500;
 
 /// The most items in a list inside an entry, such as the minions that share a change.
@@ -32,7 +32,8 @@ const LINES_MAX: usize = 400;
 /// The most characters that are shown of one line.
 const LINE_CHARS_MAX: usize = 500;
 
-/// Serves `GET /ui/drift`. Fails if the API cannot report the drift.
+/// Serves `GET /ui/drift`, which shows what has changed on hosts since their Salt states were
+/// applied. Fails if the API cannot report that.
 pub async fn drift(
     State(api): State<Arc<Api>>,
     viewer: Viewer,
@@ -61,6 +62,8 @@ pub(super) fn returns_state_results(function: &str) -> bool {
 /// Renders the results of a job with one entry for each distinct change, and the minions that
 /// share it.
 pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
+    // A plan is a dry run whose changes can be applied later. Offer it only if it changes
+    // something.
     let plan = job.plan.filter(|_| !job.changes.is_empty());
 
     html! {

@@ -126,7 +126,8 @@ fn member_status(text: &str) -> MemberStatus {
     }
 }
 
-/// The coverage of a cluster in which only one of two masters has reported.
+/// The connection reports of a cluster in which only one of two masters has said which minions are
+/// connected to it.
 const PARTIAL_COVERAGE: Option<Coverage> = Some(Coverage { masters_heard: 1, masters_all: 2 });
 
 fn cluster_status(text: &str) -> ClusterStatus {
@@ -237,7 +238,8 @@ fn report_summary(text: &str) -> ReportSummary {
     }
 }
 
-/// Returns a drill report that has `text` in the names of its fields as well as in their values.
+/// Returns the JSON report of a fault-injection drill, with `text` in the names of its fields as
+/// well as in their values.
 fn report(text: &str) -> Value {
     serde_json::json!({
         "verdict": text,
@@ -263,7 +265,8 @@ fn job_history(text: &str) -> JobHistory {
     }
 }
 
-/// Returns the name and body of each page, with `text` in every field that comes from outside.
+/// Returns the name and body of each page of the web UI, with `text` in every field that comes from
+/// outside. Tests use this to check that untrusted text is escaped.
 fn bodies(text: &str) -> Vec<(&'static str, Markup)> {
     let user = viewer(text);
     let request_id = RequestId::from_bytes([1; 16]);
@@ -317,7 +320,8 @@ fn key_list(viewer: &Viewer, keys: &[KeyView]) -> Markup {
     keys::list_body(viewer, keys, &keys::Parameters::default(), NOW).expect("a page")
 }
 
-/// Returns the name and HTML of each page of [`bodies`], in a frame that also contains `text`.
+/// Returns the name and complete HTML of each page of the web UI, with `text` in every untrusted
+/// field, including those of the header and footer.
 fn pages(text: &str) -> Vec<(&'static str, String)> {
     let user = viewer(text);
     let others = [OtherMaster { name: text.to_owned(), address: Address::new("10.0.0.2", 4511) }];
@@ -423,7 +427,8 @@ fn the_skeleton_reveals_injected_elements_and_attributes() {
     assert_ne!(skeleton(&unescaped_link("x\" onclick=\"y")), skeleton(&unescaped_link("xxx")));
 }
 
-/// The content security policy would keep the browser from running such code.
+/// Checks that no page has inline code, which the content security policy would keep the browser
+/// from running.
 #[test]
 fn no_page_has_inline_scripts_or_styles() {
     for (name, html) in pages("plain") {
@@ -460,6 +465,8 @@ fn every_page_works_with_a_screen_reader() {
     }
 }
 
+/// Checks that two minions with the same public key, such as cloned machines, can be told apart in
+/// the key list, on the confirmation page and in the posted form.
 #[test]
 fn machines_that_share_a_key_are_selected_separately() {
     let key_of = |id: &str| KeyView { minion: minion(id), ..key("x", KeyState::Pending) };
@@ -477,7 +484,7 @@ fn machines_that_share_a_key_are_selected_separately() {
 
     // The value of the second checkbox selects only the second machine.
     let value = attribute_values(checkboxes[1], "value")[0];
-    let selected = keys::find_selected(&keys, std::iter::once(value)).expect("it is there");
+    let selected = keys::find_selected(&keys, std::iter::once(value)).expect("the key exists");
     let selected_ids: Vec<&str> = selected.iter().map(|key| key.minion.as_str()).collect();
     assert_eq!(selected_ids, ["web-2"], "{value}");
 
@@ -491,10 +498,11 @@ fn machines_that_share_a_key_are_selected_separately() {
     ));
 
     let fingerprint = keys[0].fingerprint.to_string();
-    assert!(keys::parse_form_value(&fingerprint).is_err(), "a fingerprint alone names two");
+    assert!(keys::parse_form_value(&fingerprint).is_err(), "a fingerprint alone is ambiguous");
 }
 
-/// The pages' own links do not lead to these errors, but hand-written URLs do.
+/// Checks the messages for invalid selections and names. The pages' own links do not lead to these
+/// errors, but hand-written URLs do.
 #[test]
 fn invalid_requests_are_explained() {
     let keys = [key("x", KeyState::Pending)];

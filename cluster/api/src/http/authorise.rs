@@ -114,7 +114,8 @@ pub struct Authenticator {
     bootstrap_token: Option<Arc<Zeroizing<String>>>,
     own_uid: u32,
     replica: Option<Arc<dyn Replica>>,
-    /// The permits for catching up with the log because of an unknown token.
+    /// The permits that limit how many requests with an unknown token may wait, at the same time,
+    /// for this master to catch up with the Raft log.
     catch_up_permits: Arc<Semaphore>,
     rates: Option<Arc<ApiRateLimiter>>,
 }
@@ -240,8 +241,9 @@ impl Authenticator {
         self.operator_for_token(id, |key| proof.is_valid_for(key, binding))
     }
 
-    /// Catches up with the committed log if the token `id` is not in this master's tables. Does
-    /// nothing if too many requests are already waiting for that.
+    /// Catches up with the committed log if the API token `id` is not in this master's tables,
+    /// because another master may just have created it. Does nothing if `CATCH_UPS_MAX` requests
+    /// are already waiting to catch up.
     async fn catch_up(&self, id: TokenId) {
         if let Some(replica) = &self.replica
             && replica.tables().token(id).is_none()
@@ -252,8 +254,8 @@ impl Authenticator {
         }
     }
 
-    /// Checks that an authenticated operator still has access, and returns its current role and
-    /// scope.
+    /// Checks that an authenticated operator still has access, and returns it with its current role
+    /// and the minions that it may now read.
     ///
     /// Fails with `Denied` if its token has expired or was revoked since.
     pub fn revalidate(&self, operator: &Operator) -> Result<Operator, HttpError> {
@@ -282,6 +284,8 @@ impl Authenticator {
         id: TokenId,
         is_authentic: impl FnOnce(&PublicKey) -> bool,
     ) -> Result<Operator, HttpError> {
+        // Tokens are stored in the replicated state (the tables). A wrong secret gets the same
+        // error as an unknown token.
         let Some(replica) = &self.replica else { return Err(unknown_token(id)) };
         let Some(stored) = replica.tables().token(id) else { return Err(unknown_token(id)) };
         if !is_authentic(&stored.public_key) {
@@ -420,7 +424,7 @@ mod tests {
         let id = token().id;
         let public_key = token().public_key();
         let create = AccessCommand::Create { id, public_key, name: "ci".into(), grant, ttl_ms };
-        master.apply(Command::Access(create), None).applied.expect("made");
+        master.apply(Command::Access(create), None).applied.expect("the token is created");
     }
 
     fn bearer(text: &str) -> HeaderMap {
@@ -435,10 +439,13 @@ mod tests {
         authenticator.admit(None, &bearer(text)).await.map_err(|HttpError(failure)| failure.code)
     }
 
+    /// Follows an API token from its creation on one master to its revocation, and checks at each
+    /// stage how a second master authenticates it.
     #[tokio::test]
     async fn an_api_token_identifies_its_operator_until_it_is_revoked() {
         let masters = MemoryReplica::bootstrap(2);
-        let authenticator = Authenticator::new(None, 990).with_replica(masters[1].replica());
+        let own_uid = 990;
+        let authenticator = Authenticator::new(None, own_uid).with_replica(masters[1].replica());
         let text = token().text();
         assert_eq!(
             authenticate(&authenticator, &text).await,
@@ -449,8 +456,10 @@ mod tests {
         // Hold the second master back from applying the token. It must catch up before it rejects a
         // token as unknown.
         masters[1].start_lagging();
-        create_token(&masters[0], Grant::viewer(), 1_000_000);
-        let operator = authenticate(&authenticator, &text).await.expect("it was made");
+        let ttl_ms = 1_000_000;
+        create_token(&masters[0], Grant::viewer(), ttl_ms);
+        let operator =
+            authenticate(&authenticator, &text).await.expect("the new token is accepted");
         assert_eq!(
             (operator.name.as_str(), operator.role, operator.token),
             ("ci", Role::Viewer, Some(token().id))
@@ -479,7 +488,7 @@ mod tests {
         }
 
         // The token grants only its own role.
-        let forbidden = operator.require_role(Role::Admin).expect_err("it looks");
+        let forbidden = operator.require_role(Role::Admin).expect_err("a viewer is not an admin");
         assert_eq!(forbidden.0.code, ApiErrorCode::Forbidden);
         assert!(forbidden.0.message.contains("ci has the role viewer"), "{forbidden:?}");
         assert_eq!(operator.require_role(Role::Viewer), Ok(()));
@@ -493,7 +502,7 @@ mod tests {
         assert!(authenticator.revalidate(&operator).is_err(), "a session ends with its token");
         tokio::time::timeout(Duration::from_secs(60), authenticator.until_access_ends(operator))
             .await
-            .expect("so does a stream");
+            .expect("a stream ends when its token is revoked");
     }
 
     #[tokio::test]
@@ -506,10 +515,12 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), ended).await.expect("its second is over");
+        tokio::time::timeout(Duration::from_secs(60), ended)
+            .await
+            .expect("the token expires after one second");
         assert!(
             masters[0].replica().tables().token(token().id).is_some(),
-            "no tick has forgotten it"
+            "the expired token is still in the tables"
         );
     }
 }

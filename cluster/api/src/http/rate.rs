@@ -161,6 +161,9 @@ mod tests {
         (0..1000).map(|_| u32::from(rates.admit(caller, operator, 10).is_ok())).sum()
     }
 
+    /// Checks the rate limits per token and per address. `count_admitted` makes 1,000 requests at a
+    /// limit of 10 per second, and returns how many were admitted. `remote(n)` is the n-th address,
+    /// and `bearer(n)` the operator with the n-th token.
     #[test]
     fn each_token_and_each_address_has_its_share_and_the_socket_has_no_limit() {
         let clock = Arc::new(ManualClock::default());
@@ -175,12 +178,27 @@ mod tests {
         let HttpError(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
         assert_eq!(failure.code, ApiErrorCode::Busy);
         assert!(failure.message.contains("the token t1 asks more than 10 times"), "{failure}");
-        assert_eq!(count_admitted(&rates, remote(1), &bearer(2)), 0, "the address's is, too");
-        assert_eq!(count_admitted(&rates, remote(3), &bearer(3)), 20, "others have theirs");
+        assert_eq!(
+            count_admitted(&rates, remote(1), &bearer(2)),
+            0,
+            "the address's share is used up"
+        );
+        assert_eq!(
+            count_admitted(&rates, remote(3), &bearer(3)),
+            20,
+            "other clients are not affected"
+        );
+
+        // A caller on the Unix socket is not limited.
         assert_eq!(count_admitted(&rates, Some(Caller::Local { uid: 0 }), &bearer(1)), 1000);
 
+        // Advance the clock to 1,000 ms.
         clock.0.store(1000, Ordering::Relaxed);
-        assert_eq!(count_admitted(&rates, remote(1), &bearer(1)), 10, "it comes back");
+        assert_eq!(
+            count_admitted(&rates, remote(1), &bearer(1)),
+            10,
+            "the share refills after a second"
+        );
         assert!(
             (0..1000).all(|_| rates.admit(remote(9), &bearer(9), 0).is_ok()),
             "no limit was set"

@@ -41,7 +41,9 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
-    /// Creates the context for a request of `client` that no majority has confirmed yet.
+    /// Creates the context for a request of `client`. `deadline` is a time on this master's
+    /// monotonic clock. The context starts unconfirmed: no Raft majority has yet vouched that this
+    /// master's data is current.
     fn new(client: Client, deadline: Duration) -> Self {
         Self { client, deadline, confirmed: Arc::default() }
     }
@@ -152,6 +154,6 @@ mod tests {
 
         assert!(serve_request(true).await);
         assert!(!serve_request(false).await);
-        assert!(current_request().is_none(), "nothing is asked outside of a request");
+        assert!(current_request().is_none(), "there is no context outside a request");
     }
 }

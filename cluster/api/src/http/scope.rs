@@ -150,8 +150,12 @@ mod tests {
         Operator { scope: grant.read_scope(), ..Operator::local_admin("ci") }
     }
 
+    /// Checks the filtering of events for an operator whose token may read only some minions (its
+    /// scope).
     #[test]
     fn events_reveal_no_minion_outside_the_operators_scope() {
+        // Returns the event data that an operator limited to `targets` sees, or `None` if the event
+        // is hidden. Empty `targets` mean no limit.
         let read = |targets: &[&str], tag: &str, data: Value| {
             let event = Event {
                 tag: tag.into(),
@@ -198,7 +202,7 @@ mod tests {
         assert_eq!(ci.require_read(&MinionId::new("lb-1").expect("an id")), Ok(()));
         let refused = ci
             .require_read(&MinionId::new("db-1").expect("an id"))
-            .expect_err("it is not its own")
+            .expect_err("db-1 is out of scope")
             .0
             .message;
         assert!(

@@ -78,8 +78,8 @@ impl ConnectionContext {
         Self { router, slots: FairBudget::new(CONNECTIONS_MAX), rejections, cancel }
     }
 
-    /// Reserves a slot for one more connection of `client`. Returns `None`, and records the
-    /// rejection, if the client already has its share.
+    /// Reserves one of the listener's connection slots for `client`. Returns `None`, and records
+    /// the rejection, if the client already holds its fair share of them.
     fn reserve_slot(
         &self,
         client: &Client,
@@ -118,6 +118,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                     continue;
                 };
 
+                // The Unix socket has no TLS, and so no channel binding (`None`).
                 let connection = serve_connection(
                     stream,
                     Caller::Local { uid: peer.uid() },
@@ -201,8 +202,8 @@ pub async fn serve_tls(
     }
 }
 
-/// Returns the client against whose share a connection from `peer` is counted. All addresses of one
-/// IPv6 network count as one client.
+/// Returns the identity under which a connection from `peer` counts towards the per-client
+/// connection limit. All addresses of one IPv6 network count as one client.
 fn client_at(peer: SocketAddr) -> Client {
     Client::Remote(source_network(peer.ip()))
 }
@@ -217,7 +218,8 @@ fn set_socket_options(stream: &TcpStream) {
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
 
-/// Runs `connection` to its end, and then releases its `slot`.
+/// Runs `connection` to its end, and then releases `slot`, its reservation under the connection
+/// limit.
 async fn run_holding_slot(
     slot: saltern_consensus::admission::budget::Reservation<Client>,
     connection: impl Future<Output = ()>,
@@ -227,7 +229,9 @@ async fn run_holding_slot(
 }
 
 /// Serves the HTTP requests of one connection until it closes or the context is cancelled.
-/// `binding` is the channel binding of a TLS connection.
+///
+/// `caller` identifies the peer for authentication, and `client` for resource limits. `binding` is
+/// the TLS channel binding against which token proofs are checked, or `None` on the Unix socket.
 async fn serve_connection<S>(
     stream: S,
     caller: Caller,

@@ -97,18 +97,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_reader_times_out_and_a_slow_one_does_not() {
         // The peer reads nothing, so a write beyond its buffer times out.
-        let (near, mut far) = tokio::io::duplex(1024);
-        let mut stream = WriteTimeoutStream::new(near);
-        stream.write_all(&[0; 1024]).await.expect("room");
+        let (local, mut peer) = tokio::io::duplex(1024);
+        let mut stream = WriteTimeoutStream::new(local);
+        stream.write_all(&[0; 1024]).await.expect("the write fits into the buffer");
         let result = stream.write_all(&[0; 1]).await.expect_err("the peer is stalled");
         assert_eq!(result.kind(), io::ErrorKind::TimedOut);
 
         drop(stream);
         let mut rest = Vec::new();
-        far.read_to_end(&mut rest).await.expect("closed");
+        peer.read_to_end(&mut rest).await.expect("closed");
 
         // This peer reads slowly, but always before the timeout.
-        let (near, mut slow) = tokio::io::duplex(16);
+        let (local, mut slow) = tokio::io::duplex(16);
         let reads = async {
             let mut taken = [0; 16];
             for _ in 0..10 {
@@ -117,8 +117,8 @@ mod tests {
             }
         };
 
-        let mut stream = WriteTimeoutStream::new(near);
+        let mut stream = WriteTimeoutStream::new(local);
         let (result, ()) = tokio::join!(stream.write_all(&[0; 160]), reads);
-        result.expect("it took something all the time");
+        result.expect("a slow reader causes no timeout");
     }
 }

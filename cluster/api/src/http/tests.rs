@@ -42,6 +42,9 @@ fn bearer(text: &str) -> HeaderMap {
     headers
 }
 
+/// Checks who is authenticated. On the Unix socket, root and the master's own user (`OWN_UID`, 990)
+/// need no token. Any other caller needs the exact bearer token. A token that is sent must be
+/// right, even for root.
 #[tokio::test]
 async fn callers_are_authenticated_by_peer_credentials_or_by_token() {
     let remote = Some(Caller::Remote { peer: ([127, 0, 0, 1], 5).into() });
@@ -92,7 +95,7 @@ async fn callers_are_authenticated_by_peer_credentials_or_by_token() {
     let without_token = Authenticator::new(None, OWN_UID);
     assert!(
         without_token.admit(remote, &bearer("Bearer ")).await.is_err(),
-        "no token is not an empty one"
+        "an empty token is refused when none is configured"
     );
 }
 
@@ -149,6 +152,8 @@ fn as_root(mut request: Request<Body>) -> Request<Body> {
     request
 }
 
+/// Checks that every kind of bad request gets the API's JSON error body, with a fitting status and
+/// code. The test route `/slow` always outlasts the request's deadline.
 #[tokio::test(start_paused = true)]
 async fn every_refusal_has_the_same_body() {
     let request = |method: &str, path: &str, body: &str| {
@@ -224,6 +229,7 @@ async fn every_refusal_has_the_same_body() {
 
 #[test]
 fn consensus_and_command_errors_map_to_api_codes_and_exit_codes() {
+    // Each case gives an error, its API code, and the command line's exit code for it.
     for (refusal, code, exit) in [
         (HttpError::from(ProposeError::NoQuorum), ApiErrorCode::NoQuorum, 75),
         (ProposeError::Unknown.into(), ApiErrorCode::Unknown, 75),
@@ -245,8 +251,12 @@ fn consensus_and_command_errors_map_to_api_codes_and_exit_codes() {
     assert!(HttpError::from(ProposeError::NoQuorum).0.message.starts_with("no quorum"));
 }
 
+/// Checks which readiness checks fail for various amounts of free disk space, Raft statuses and
+/// master states.
 #[test]
 fn readiness_names_the_checks_that_fail() {
+    // `fresh` means that the master has contact with a quorum and has caught up since gaining it.
+    // The other two arguments are log indexes.
     let raft = |fresh: bool, last_log, applied| RaftStatus {
         quorum: Quorum {
             fresh,
@@ -269,8 +279,9 @@ fn readiness_names_the_checks_that_fail() {
     };
 
     // A disk that is too full only for returns leaves the master ready, because the minions hold
-    // their returns. A disk that is too full for jobs makes it unready.
-    for (free_bytes, expected) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
+    // their returns. A disk that is too full for jobs makes it unready. Each case gives the free
+    // space and the number of checks that must fail.
+    for (free_bytes, failure_count) in [(4 << 30, 0), (900 << 20, 0), (300 << 20, 1), (1, 1)] {
         let results =
             readiness_checks(&raft(true, 10, 10), Some(MasterState::Active), &disk(free_bytes));
         let failed: Vec<_> = results
@@ -278,7 +289,7 @@ fn readiness_names_the_checks_that_fail() {
             .filter(|check| check.failure.is_some())
             .map(|check| check.name)
             .collect();
-        assert_eq!(failed, ["disk_space"][..expected], "{free_bytes}");
+        assert_eq!(failed, ["disk_space"][..failure_count], "{free_bytes}");
     }
 
     // With enough disk space, readiness depends on the quorum, the lag and the master's state.
@@ -304,7 +315,7 @@ fn readiness_names_the_checks_that_fail() {
 async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("run/master.sock");
-    let first = bind_unix(&path).await.expect("made, with its directory");
+    let first = bind_unix(&path).await.expect("the socket and its directory are created");
     let taken = bind_unix(&path).await.expect_err("it is in use").to_string();
     assert!(taken.contains("another process"), "{taken}");
 
@@ -334,7 +345,7 @@ async fn the_error_for_a_used_port_names_the_address() {
 async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
-    let unix = bind_unix(&path).await.expect("made");
+    let unix = bind_unix(&path).await.expect("the socket is bound");
     let tasks = TaskTracker::new();
     let stop = CancellationToken::new();
     let rejections = deadline_state().rejections;
@@ -387,15 +398,19 @@ async fn one_client_gets_no_more_connections_than_it_leaves_to_others() {
         }
     };
 
-    tokio::time::timeout(Duration::from_secs(30), freed).await.expect("places come back");
+    tokio::time::timeout(Duration::from_secs(30), freed)
+        .await
+        .expect("closed connections free their slots");
     stop.cancel();
 }
 
+/// Checks that the Unix socket serves the user that the master runs as without a token, and that
+/// cancelling closes its connections.
 #[tokio::test]
 async fn the_socket_serves_its_own_user_and_stops_when_cancelled() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("master.sock");
-    let listener = bind_unix(&path).await.expect("made");
+    let listener = bind_unix(&path).await.expect("the socket is bound");
     let tasks = TaskTracker::new();
     let stop = CancellationToken::new();
     let own = Authenticator::new(None, rustix::process::geteuid().as_raw());

@@ -94,6 +94,8 @@ pub async fn list(
         );
     }
 
+    // Read the page. Each filter applies only if it is given. `via` is the master through which the
+    // action was made, and `refused` selects the actions that did not succeed.
     api.read(move |api, tables| {
         let now = api.consensus.now().max(tables.time());
         let matches_query = |entry: &AuditEntry| {
@@ -114,9 +116,9 @@ pub async fn list(
 
 impl Api {
     /// Records in the audit log an action of `operator` that has no Raft command of its own.
-    /// `outcome` is `None` if the action succeeded.
+    /// `outcome` is the error message, or `None` if the action succeeded.
     ///
-    /// If the entry cannot be committed, the action is only written to this master's own log. An
+    /// If the entry cannot be committed, the action only appears in this master's process log. An
     /// operator who is repairing a cluster without a quorum must not be stopped by the audit log.
     pub(crate) async fn record_audit(
         &self,
@@ -128,8 +130,11 @@ impl Api {
         self.record_audit_with_id(None, operator, action, target, outcome).await;
     }
 
-    /// Records an action in the audit log like [`Api::record_audit`], with an optional request id.
-    /// If several masters record the same action under the same id, the log gets only one entry.
+    /// Records in the audit log that `operator` performed `action` on `target`. `outcome` is the
+    /// error message, or `None` on success.
+    ///
+    /// If several masters record the same action under the same `request_id`, the audit log gets
+    /// only one entry. If the entry cannot be committed, a warning is logged instead.
     pub(crate) async fn record_audit_with_id(
         &self,
         request_id: Option<RequestId>,
@@ -153,6 +158,7 @@ impl Api {
             Err(error) => error.to_string(),
         };
 
+        // The action has happened but has no audit entry, so this warning is its only record.
         tracing::warn!(
             operator = operator.name,
             action,

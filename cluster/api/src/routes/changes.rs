@@ -35,7 +35,8 @@ pub async fn show(
     .await
 }
 
-/// Handles `GET /v1/drift`: returns the drift of each minion that the operator may read.
+/// Handles `GET /v1/drift`: returns, for each minion that the operator may read, how it has drifted
+/// from its Salt states.
 ///
 /// Fails if the tables cannot be read or the result is too large.
 pub async fn drift(

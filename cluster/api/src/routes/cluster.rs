@@ -22,8 +22,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time for which a rejected join request keeps its slot. This limits how fast a client that
-/// guesses tokens can fill the log and the disk.
+/// The time for which a rejected request to join as a master still counts against the limit on
+/// concurrent joins. This limits how fast a client that guesses tokens can fill the log and the
+/// disk.
 const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Handles `GET /v1/cluster/status`: probes the other masters and returns the status of the cluster
@@ -31,11 +32,14 @@ const REFUSED_JOIN_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// Fails with `NoQuorum` if this master has not received the master list yet.
 pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterStatus> {
-    let Probes { unresponsive: silent, configured } = probe_members(&api).await;
+    // `configured` holds the cluster settings from each master's configuration file. The survey
+    // says which file revisions each master has.
+    let Probes { unresponsive, configured } = probe_members(&api).await;
     let responsive =
-        api.consensus.reachable().into_iter().filter(|id| !silent.contains(id)).collect();
-    let survey = api.files.survey_of(&responsive).await;
+        api.consensus.reachable().into_iter().filter(|id| !unresponsive.contains(id)).collect();
+    let file_survey = api.files.survey_of(&responsive).await;
 
+    // An unpinned read runs on a blocking thread, while log entries continue to be applied.
     api.read_unpinned(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
@@ -45,7 +49,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
 
         // The probes just sent are more recent than the periodic ones behind the Raft status.
         let mut raft = api.consensus.status();
-        for member in raft.members.iter_mut().filter(|member| silent.contains(&member.id)) {
+        for member in raft.members.iter_mut().filter(|member| unresponsive.contains(&member.id)) {
             member.reachable = false;
             member.round_trip_us = None;
         }
@@ -55,7 +59,7 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
         let members = master_list
             .masters
             .iter()
-            .map(|record| member_status(api, &raft, &survey, newest_log_index, record))
+            .map(|record| member_status(api, &raft, &file_survey, newest_log_index, record))
             .collect();
 
         let counts = tables.counts();
@@ -153,10 +157,11 @@ pub async fn join_token(
     Ok(api.answer(view))
 }
 
-/// Handles `POST /v1/cluster/join`: admits a machine as a new master and returns its grant.
+/// Handles `POST /v1/cluster/join`: admits a machine as a new master and returns the credentials
+/// that it needs to join.
 ///
 /// The route needs no API token. The join token in the request proves the permission to join, and
-/// the signature proves the machine's identity.
+/// the request's signature proves the machine's identity.
 ///
 /// Fails with `Busy` if too many joins are in progress. Also fails if the request is rejected or
 /// cannot be committed.
@@ -166,6 +171,7 @@ pub async fn join(
     request_id: ClientRequestId,
     JsonBody(request): JsonBody<JoinRequest>,
 ) -> ApiResult<JoinGrant> {
+    // Take one of the limited slots for joins, and hold it until this function returns.
     let Some(_slot) = api.joins.take(client.clone(), 1) else {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
@@ -208,7 +214,7 @@ pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
 }
 
 /// Builds the status of the master in `record`. Its lag is measured against `newest_log_index`, the
-/// highest log index of any member.
+/// highest log index of any member. `survey` says which file revisions each master has.
 fn member_status(
     api: &Api,
     raft: &RaftStatus,
@@ -219,6 +225,9 @@ fn member_status(
     let raft_member = raft.members.iter().find(|member| member.id == record.id);
     let last_log = raft_member.and_then(|member| member.last_log);
     let reachable = raft_member.is_some_and(|member| member.reachable);
+
+    // A quarantined master has been taken out of service. Once it responds again, the recorded
+    // cause is out of date.
     let quarantined = api.consensus.quarantines().cause(record.id).filter(|_| !reachable);
 
     MemberStatus {

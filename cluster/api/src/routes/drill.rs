@@ -24,11 +24,12 @@ use std::time::Duration;
 /// The name of the setting that allows drills.
 const DRILLS_ALLOWED_SETTING: &str = "drills_allowed";
 
-/// The delay before a drill crashes, freezes or restarts this master. The delay lets the response
-/// reach the coordinator first.
+/// The delay before a fault-injection drill crashes, freezes or restarts this master. The delay
+/// lets the HTTP response reach the client that runs the drill first.
 const PROCESS_FAULT_DELAY: Duration = Duration::from_millis(50);
 
-/// Handles `GET /v1/drill`: returns this master's drill lease, active faults and health checks.
+/// Handles `GET /v1/drill`: returns the fault-injection drill that this master currently takes part
+/// in, its active faults, and the values by which the drill checks the master's health.
 ///
 /// Fails with `Conflict` if this master cannot take part in drills.
 pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<DrillView> {
@@ -36,12 +37,13 @@ pub async fn show(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<DrillView>
     api.read(move |api, _| Ok(drill_view(api, &drill, None))).await
 }
 
-/// Handles `POST /v1/drill`: performs one step of a drill on this master and returns the new drill
-/// status.
+/// Handles `POST /v1/drill`: performs one step of a fault-injection drill on this master and
+/// returns the new drill status. A drill holds a lease on the master, which it must renew to keep
+/// its faults active.
 ///
 /// Fails with `Conflict` if this master cannot take part in drills, and with `Denied` if the step
-/// needs `drills_allowed` and that is off. Also fails if the step does not fit the current drill
-/// lease, names an unknown master, or cannot be committed.
+/// needs `drills_allowed` and that is off. Also fails if the step does not fit the current lease,
+/// names an unknown master, or cannot be committed.
 pub async fn perform_step(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -52,6 +54,7 @@ pub async fn perform_step(
     let mut committed = None;
 
     match request {
+        // Grant the drill a lease on this master.
         DrillRequest::Begin { drill: id, title, lease_ms } => {
             require_allowed(&api)?;
             drill.with_faults(|active_faults, now| {
@@ -76,12 +79,16 @@ pub async fn perform_step(
             )
             .await;
         }
+
+        // Extend the lease.
         DrillRequest::Renew { drill: id, title, lease_ms, undo_list } => {
             require_allowed(&api)?;
             drill.with_faults(|active_faults, now| {
                 active_faults.renew(&id, &title, lease_ms, undo_list, now)
             })?;
         }
+
+        // Activate a fault for `duration_ms`.
         DrillRequest::Inject { drill: id, fault, duration_ms } => {
             require_allowed(&api)?;
             let peers = resolve_peers(&api, &fault)?;
@@ -98,6 +105,8 @@ pub async fn perform_step(
             );
             apply_process_fault(&api, &drill, &fault);
         }
+
+        // Remove the drill's faults.
         DrillRequest::Revert { drill: id } => {
             drill.with_faults(|active_faults, now| active_faults.revert(&id, now))?;
             tracing::warn!(
@@ -106,6 +115,8 @@ pub async fn perform_step(
                 "a drill's faults are reverted here"
             );
         }
+
+        // Release the lease.
         DrillRequest::End { drill: id } => {
             drill.with_faults(|active_faults, now| active_faults.end(&id, now));
             tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
@@ -132,8 +143,8 @@ pub async fn perform_step(
     Ok(api.answer(drill_view(&api, &drill, committed)))
 }
 
-/// Returns this master's drill state, or fails with `Conflict` if the master is embedded in another
-/// program.
+/// Returns this master's state in fault-injection drills. Fails with `Conflict` if the master is
+/// embedded in another program, where drills are not supported.
 fn require_drill_support(api: &Api) -> Result<&Drill, HttpError> {
     let message =
         "this master is not one that drills can be made with: it runs inside another program";
@@ -175,9 +186,10 @@ fn resolve_peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
         HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
 
+    // Looks up one name. This master's own name counts as unknown.
     let find = |name: &String| {
-        let found = master_list.masters.iter().find(|master| master.name == *name);
-        found.map(|master| master.id).filter(|id| *id != api.consensus.id()).ok_or_else(|| {
+        let named = master_list.masters.iter().find(|master| master.name == *name);
+        named.map(|master| master.id).filter(|id| *id != api.consensus.id()).ok_or_else(|| {
             let known: Vec<&str> =
                 master_list.masters.iter().map(|master| master.name.as_str()).collect();
             let message = format!(
@@ -208,6 +220,8 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
         tokio::time::sleep(PROCESS_FAULT_DELAY).await;
         match fault {
             Fault::Crash { down_ms } => {
+                // Simulate the crash by replacing this process with a new one, which stays down for
+                // `down_ms`. The call returns only if it fails.
                 let error = outage::exec_again(Some(Duration::from_millis(down_ms)));
                 tracing::error!(%error, "a drill failed to crash this master");
             }
@@ -223,6 +237,7 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 }
             }
             Fault::Restart {} => {
+                // Shut down gracefully, and start again afterwards.
                 drill.request_restart();
                 api.leave.cancel();
             }
@@ -231,8 +246,8 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
     });
 }
 
-/// Builds this master's drill status. `committed` is the log index of the canary write that the
-/// current request made, if any.
+/// Builds this master's status in a fault-injection drill. `committed` is the log index of the test
+/// write (canary) by which the current request checked that the cluster can commit, if it made one.
 fn drill_view(api: &Api, drill: &Drill, committed: Option<LogIndex>) -> DrillView {
     let settings = api.consensus.tables().settings();
     let space = api.consensus.space().disk_space();
@@ -292,7 +307,8 @@ fn percent(free: u64, reserve: u64) -> u64 {
 }
 
 /// Returns a short hash of the replicated settings and the master list's generation and version,
-/// for comparing masters. The canary setting is left out.
+/// for comparing masters. It leaves out `drill_canary`, the setting that drills keep changing to
+/// test whether writes commit.
 fn settings_digest(api: &Api) -> String {
     let mut settings = serde_json::to_value(api.consensus.tables().settings()).unwrap_or_default();
     if let Some(settings) = settings.as_object_mut() {

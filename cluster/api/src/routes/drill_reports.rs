@@ -12,11 +12,12 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::drill_reports::{ReportName, ReportSummary};
 use std::sync::Arc;
 
-/// The maximum number of drill reports in a list. Listing reads one file for each report.
+/// The maximum number of fault-injection drill reports in a list. Listing reads one file for each
+/// report.
 const LISTED_MAX: usize = 50;
 
-/// Handles `POST /v1/drills/{name}`: stores a drill report on this master and records its verdict
-/// in the audit log.
+/// Handles `POST /v1/drills/{name}`: stores the report of a drill (a fault-injection exercise) on
+/// this master, and records its verdict in the audit log.
 ///
 /// Fails with `Invalid` if the name is malformed or the report is not a JSON object, and with
 /// `Internal` if the file cannot be written.
@@ -43,7 +44,7 @@ pub async fn store(
     let target = format!("{name}: {verdict}");
     api.record_audit_with_id(Some(request_id), &operator, "drill.end", &target, None).await;
 
-    // Write the file on a blocking thread.
+    // Write the file. Despite its name, `read_unpinned` serves here only to get a blocking thread.
     api.read_unpinned(move |api, _| {
         let storage_error = |error: std::io::Error| {
             HttpError::new(

@@ -12,15 +12,16 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::enrolment::{Enrolment, EnrolmentCommand, EnrolmentRequest, secret_id_of};
 use std::sync::Arc;
 
-/// Handles `GET /v1/enrolments`: returns all enrolments.
+/// Handles `GET /v1/enrolments`: returns all enrolments, the rules by which a minion that knows a
+/// secret gets its key accepted automatically.
 ///
 /// Fails if the tables cannot be read.
 pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<Enrolment>> {
     api.read(|_, tables| Ok(tables.enrolments()?)).await
 }
 
-/// Handles `POST /v1/enrolments`: registers the public keys of enrolment secrets and returns their
-/// ids.
+/// Handles `POST /v1/enrolments`: registers the public keys of secrets with which minions get their
+/// keys accepted automatically, and returns the secrets' ids.
 ///
 /// Fails if the command cannot be committed or the state machine rejects it.
 pub async fn allow(
@@ -36,7 +37,8 @@ pub async fn allow(
     Ok(api.answer(ids))
 }
 
-/// Handles `DELETE /v1/enrolments/{id}`: revokes an enrolment and returns its id.
+/// Handles `DELETE /v1/enrolments/{id}`: revokes a secret with which minions get their keys
+/// accepted automatically, and returns its id.
 ///
 /// Fails if the id is malformed, or if the command cannot be committed or is rejected.
 pub async fn revoke(

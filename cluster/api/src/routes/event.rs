@@ -72,6 +72,7 @@ pub async fn events(
         .events(from)
         .filter_map(move |event| std::future::ready(watcher.filter_event(event)));
 
+    // Encode each event as a server-sent event (SSE), with an id if it has one.
     let sse = visible.map(|event| {
         let sse = SentEvent::default().event("event");
         let sse = match event_id(&event) {
@@ -84,8 +85,11 @@ pub async fn events(
     Ok(sse_response(&api, slot, operator, sse).into_response())
 }
 
-/// Returns the position of the client's last event, or `None` for a new stream. The header takes
-/// precedence over `from`, because a client that reconnects automatically sends the header.
+/// Returns the log position of the client's last event, or `None` for a new stream. The
+/// `Last-Event-ID` header takes precedence over the query parameter `from`, because a client that
+/// reconnects automatically sends the header.
+///
+/// Fails with `Invalid` if the position is malformed.
 fn resume_cursor(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cursor>, HttpError> {
     let text = match headers.get(LAST_EVENT_HEADER) {
         Some(value) => Some(String::from_utf8_lossy(value.as_bytes()).into_owned()),
@@ -98,6 +102,7 @@ fn resume_cursor(headers: &HeaderMap, from: Option<String>) -> Result<Option<Cur
 
 /// Turns `events` into an SSE response with keep-alive messages. The response ends when `events`
 /// ends, the client disconnects, the operator's token expires or is revoked, or the master stops.
+/// Until then it holds `slot`, its reservation under the limit on open streams.
 pub(super) fn sse_response<S>(
     api: &Api,
     slot: Reservation<Client>,

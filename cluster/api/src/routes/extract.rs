@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest time that a read waits for the revision or the majority confirmation that it
-/// requires.
+/// The longest time that a read waits for this master to apply the log index that the client asked
+/// for, or for a majority to confirm that this master is up to date.
 pub const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The longest time that a consistent read waits for confirmation if this master has no contact
@@ -63,8 +63,8 @@ impl ClientRequestId {
         self.bind_to(api, &caller, action, arguments)
     }
 
-    /// Binds the id like [`ClientRequestId::bind`], for a machine that is joining as a master. The
-    /// machine is identified by its public key.
+    /// Combines the client's id with the public key and the `request` of a machine that is joining
+    /// as a master, and returns the id to propose with.
     ///
     /// Fails with `Conflict` if the machine has used the id for a different request.
     pub fn bind_joiner(self, api: &Api, request: &JoinRequest) -> Result<RequestId, HttpError> {
@@ -135,6 +135,10 @@ pub struct FreshnessQuery {
 impl FromRequestParts<Arc<Api>> for Fresh {
     type Rejection = HttpError;
 
+    /// Waits until this master's state is as recent as the query parameters `consistent=true` and
+    /// `revision=N` (a log index) demand. Without them, returns at once.
+    ///
+    /// Fails if no majority confirms a consistent read, or if the revision is not applied in time.
     async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
         let Query(query) = Query::<FreshnessQuery>::from_request_parts(parts, api).await?;
 
@@ -144,8 +148,10 @@ impl FromRequestParts<Arc<Api>> for Fresh {
             let longest = if has_contact { FRESH_TIMEOUT } else { CUT_OFF_TIMEOUT };
             let timeout = longest.min(api.time_left());
             api.consensus.confirm(timeout).await.map_err(unconfirmed_error)?;
-            if let Some(asking) = current_request() {
-                asking.confirm();
+
+            // Note in the request's context that the read was confirmed.
+            if let Some(context) = current_request() {
+                context.confirm();
             }
         }
 

@@ -269,7 +269,8 @@ impl Api {
     }
 
     /// Runs `work` in a background task, so that it finishes even if the client disconnects.
-    /// Otherwise a cancelled push would release its permit while its git process is still running.
+    /// Otherwise a cancelled file push would stop counting against the limit on concurrent pushes
+    /// while its git process is still running.
     ///
     /// Fails with `Unknown` if the master stops first or the task panics.
     pub(super) async fn run_detached<T: Send + 'static>(

@@ -31,6 +31,8 @@ pub async fn predict(
 ) -> ApiResult<Forecast> {
     let losses = Loss::parse_all(&query.lose)
         .map_err(|error| HttpError::new(ApiErrorCode::Invalid, error.to_string()))?;
+
+    // Find out which file revisions each master has.
     let survey = api.files.survey().await;
 
     api.read(move |api, tables| {

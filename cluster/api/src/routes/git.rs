@@ -52,7 +52,9 @@ async fn refs(
     Ok(git_response(media_type(service, "advertisement"), refs.into()))
 }
 
-/// Handles the second step of a git fetch (`git-upload-pack`) or push (`git-receive-pack`).
+/// Handles the second step of git's smart HTTP protocol, which transfers the objects of a fetch
+/// (`git-upload-pack`) or push (`git-receive-pack`). `tree` selects the repository of state files
+/// or that of pillar.
 async fn serve(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
@@ -75,6 +77,8 @@ async fn serve(
     let body = reader_of(body);
     let result = match service {
         Service::UploadPack => body_of(git_http::upload_pack(&sources, &pusher, tree, body).await?),
+        // A push runs in its own task, so that it continues if the request is dropped. The first
+        // `?` is for that task, and the second for the push.
         Service::ReceivePack => api
             .run_detached(
                 async move { git_http::receive_pack(&sources, &pusher, tree, body).await },

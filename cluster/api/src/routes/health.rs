@@ -78,6 +78,8 @@ pub fn readiness_checks(
         None => "no contact to a majority of the masters".into(),
     });
 
+    // The lag is the number of entries between the newest in any master's log and the last one
+    // applied here.
     let newest =
         raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);

@@ -158,8 +158,8 @@ pub async fn list(
     .await
 }
 
-/// Returns the ordinals of the current and former minions that match `glob` and that `operator` may
-/// read.
+/// Returns the ordinals (dense numeric ids) of the current and former minions that match `glob` and
+/// that `operator` may read.
 fn matching_minions(
     tables: &Tables,
     glob: &str,
@@ -185,6 +185,7 @@ fn job_page(
     let mut scanned = 0;
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
 
+    // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
     loop {
         // Read one extra job to learn whether more follow this chunk.
         let chunk_size = (limit - jobs.len()).min(SCAN_CHUNK);
@@ -196,8 +197,8 @@ fn job_page(
             before = Some(job.jid);
 
             // Jobs are sorted by jid, and a jid is generated shortly before its job is opened. Once
-            // a job is well before `since`, no later one in the scan can match.
-            if query.since.is_some_and(|since| since.since(job.opened) > JID_TO_OPEN_MAX) {
+            // a job was opened well before the query's start time, no older job can match.
+            if query.since.is_some_and(|start| start.since(job.opened) > JID_TO_OPEN_MAX) {
                 return Ok(JobPage { jobs, next: None });
             }
 
@@ -294,7 +295,9 @@ pub async fn events(
     let slot = api.reserve_stream_slot(&client)?;
     let events = api.watch.job(jid)?.ok_or_else(|| no_such_job(jid))?;
 
-    // Hide the existence of a job if the operator may read none of its minions.
+    // Hide the existence of a job if the operator may read none of its minions. Both sets hold
+    // ordinals, the numbers that identify accepted minions. An unrestricted operator has no such
+    // set.
     if let (Some(readable), Some(job)) =
         (operator.readable_ordinals(api.consensus.tables()), api.consensus.tables().job(&jid)?)
         && readable.is_disjoint(&job.expected)
@@ -305,13 +308,13 @@ pub async fn events(
     let watcher = operator.clone();
     let events = events.filter(move |event| std::future::ready(watcher.can_read_job_event(event)));
     let sse_events = events.map(|event| {
-        let request_id = match &event {
+        let event_name = match &event {
             JobEvent::Return { .. } => "return",
             JobEvent::Missing(_) => "missing",
             JobEvent::Batch(_) => "batch",
             JobEvent::Done { .. } => "done",
         };
-        SentEvent::default().event(request_id).json_data(&event)
+        SentEvent::default().event(event_name).json_data(&event)
     });
 
     Ok(sse_response(&api, slot, operator, sse_events).into_response())

@@ -20,15 +20,16 @@ use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use std::sync::Arc;
 
-/// The request step of a kill that pauses a batch, so that no further minion starts the job while
-/// the kill determines which minions have it.
+/// The step number from which a kill derives the request id for pausing a batch job. The pause
+/// keeps further minions from starting the job while the kill determines which ones have it.
 const STEP_PAUSE: u32 = 2;
 
-/// The request step of a kill that ends the job for minions that have not accepted it. Every kill
-/// has this step, so it is step 0, which uses the request's own id.
+/// The step number from which a kill derives the request id for ending the job on minions that have
+/// not accepted it. Every kill has this step, so it is step 0, which uses the request's own id.
 const STEP_END: u32 = 0;
 
-/// The request step of a kill that submits a second job, which tells minions to stop the first.
+/// The step number from which a kill derives the request id for submitting a second job, which
+/// tells minions to stop the first.
 const STEP_STOP: u32 = 1;
 
 /// Handles `POST /v1/jobs/{jid}/pause`: stops starting a batch job on further minions.
@@ -96,6 +97,9 @@ pub async fn kill(
     request_id: ClientRequestId,
 ) -> ApiResult<KillResult> {
     let jid: JobId = jid.parse()?;
+
+    // A kill takes up to three log entries: pause, end and stop. Each step derives its own request
+    // id from this one, so that a retry can look up which steps were committed.
     let request_id = request_id.bind(&api, &operator, "job.kill", &jid)?;
 
     // If this is a retry of a kill that completed, return the earlier result.
@@ -128,6 +132,9 @@ pub async fn kill(
     if progress_by_minion.is_empty() {
         return Err(no_such_job(jid));
     }
+
+    // If the operator may read none of the job's minions, require permission to read all minions.
+    // This refuses an operator with a restricted token.
     if !progress_by_minion.iter().any(|(_, minion, _)| operator.can_read(minion)) {
         operator.require_read_all(&format!("the job {jid}, which is for others"))?;
     }
@@ -216,10 +223,13 @@ mod tests {
                 "{progress:?}"
             );
         }
-        assert!(!may_be_running(Progress::Killed, false), "another kill has asked them");
+        assert!(
+            !may_be_running(Progress::Killed, false),
+            "another kill has already told the minion to stop"
+        );
         assert!(
             may_be_running(Progress::Killed, true),
-            "it ended the job, and then its master died"
+            "the first attempt ended the job, but its master died before stopping the minion"
         );
         assert!(!may_be_running(Progress::Held, true) && !may_be_running(Progress::Returned, true));
     }

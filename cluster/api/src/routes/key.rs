@@ -18,8 +18,8 @@ use saltern_wire::crypto::Fingerprint;
 use saltern_wire::key::{KeyRecord, KeyState, remedy_for_clone};
 use std::sync::Arc;
 
-/// The maximum number of keys in one log entry. This keeps an entry below its size limit even with
-/// the longest minion ids.
+/// The maximum number of minion keys in one Raft log entry. This keeps an entry below its size
+/// limit even with the longest minion ids.
 const KEYS_PER_ENTRY_MAX: usize = 1024;
 
 /// The minimum number of hex digits in a fingerprint prefix that selects a key, which is 32 bits.
@@ -162,8 +162,8 @@ async fn decide(
         // A step that was not full was the last one, so the earlier attempt completed.
         if is_last_step {
             if changed.is_empty() {
-                // The earlier attempt found no key to change. If that is still true, fail with the
-                // same error.
+                // The earlier attempt found no key to change. Select again only for the error: if
+                // there is still no such key, the retry fails in the same way.
                 select(&all_keys(api.consensus.tables())?, decision, request)?;
             }
 
@@ -174,7 +174,7 @@ async fn decide(
         }
     }
 
-    // Resolve the selection to exact keys.
+    // Resolve the selection to exact keys. Contested minions have several keys and are skipped.
     let ResolvedSelection { keys: selected, contested } =
         match resolve_selection(&all_keys(api.consensus.tables())?, decision, request) {
             Ok(selected) => selected,
@@ -210,8 +210,8 @@ async fn decide(
     Ok(api.answer(KeyChanges { changed: changed.iter().map(view).collect(), contested }))
 }
 
-/// Extracts the changed keys from the state machine's reply. Any other kind of reply means that the
-/// request id was used for a different write, and gives `Conflict`.
+/// Extracts the changed minion keys from the state machine's reply. Any other kind of reply means
+/// that the request id was used for a different write, and gives `Conflict`.
 fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
     match reply {
         Reply::Keys(records) => Ok(records),
@@ -226,7 +226,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
     }
 }
 
-/// Returns all keys, including denied ones, sorted by minion id.
+/// Returns all minion keys, including denied ones, sorted by minion id.
 fn all_keys(tables: &Tables) -> Result<Vec<KeyRecord>, HttpError> {
     let mut keys = tables.keys();
     keys.extend(tables.denied()?);
@@ -264,9 +264,12 @@ pub fn select(
     resolve_selection(keys, decision, request).map(|selected| selected.keys)
 }
 
-/// Resolves the selection in `request` to the exact keys to which `decision` applies. When
+/// Resolves the selection in `request` to the exact minion keys to which `decision` applies. When
 /// accepting without a fingerprint, minions with several keys are skipped and reported as
-/// contested. See [`select`] for the errors.
+/// contested.
+///
+/// Fails if the selection is malformed or ambiguous, if a glob or fingerprint matches no eligible
+/// key, or if every minion to be accepted is contested.
 fn resolve_selection(
     keys: &[KeyRecord],
     decision: Decision,
@@ -275,8 +278,9 @@ fn resolve_selection(
     let is_exact =
         matches!(request.select, KeySelection::Fingerprint(_) | KeySelection::Key { .. });
 
-    // Accepting a key again clears its mark as cloned. This requires a fingerprint, so that a
-    // script that accepts all pending keys cannot do it by accident.
+    // A key is marked as cloned when two machines have used it. Accepting it again clears the mark.
+    // This requires a fingerprint, so that a script that accepts all pending keys cannot do it by
+    // accident.
     let clears_clone_mark =
         |key: &KeyRecord| decision == Decision::Accept && is_exact && key.cloned.is_some();
     let applies = |key: &&KeyRecord| {
@@ -376,13 +380,14 @@ fn find_by_fingerprint<'a>(
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
-    let mut found = keys.filter(|key| key.fingerprint().to_string().starts_with(&prefix));
-    match (found.next(), found.next()) {
+    let mut matching = keys.filter(|key| key.fingerprint().to_string().starts_with(&prefix));
+    match (matching.next(), matching.next()) {
         (None, _) => Err(HttpError::new(
             ApiErrorCode::NotFound,
             format!("no key has the fingerprint {text}"),
         )),
         (Some(key), None) => Ok(key),
+        // Two minions share one key, so more digits would not help.
         (Some(one), Some(other)) if one.public_key == other.public_key => {
             let message = format!(
                 "{} and {} have one and the same key, as copied machines do: \
@@ -426,7 +431,10 @@ fn no_eligible_key_error(
     if decision == Decision::Accept && key.cloned.is_some() {
         message.push_str(&format!(" and cloned; {}", remedy_for_clone(&key.minion)));
     }
-    if decision.applies_to(key.state, true, false) {
+
+    // Give a hint if `include_decided` would make this key eligible even without a fingerprint.
+    let (include_decided, is_exact) = (true, false);
+    if decision.applies_to(key.state, include_decided, is_exact) {
         message.push_str("; include decided keys to change that");
     }
 
@@ -499,6 +507,8 @@ mod tests {
     fn decision_selects_only_eligible_keys() {
         use KeySelection::{All, Glob};
 
+        // Each case has a decision, a selection, the `include_decided` flag, and the expected
+        // minions.
         for (decision, select, include_decided, expect) in [
             (Decision::Accept, All, false, vec!["web-1", "web-2"]),
             (Decision::Accept, Glob("web-*".into()), true, vec!["web-1", "web-2", "web-3"]),
@@ -524,13 +534,19 @@ mod tests {
         assert_eq!(selected[0].1, PublicKey([3; 32]).fingerprint());
     }
 
+    /// Checks the error for each way in which a selection can match no key that the decision
+    /// applies to.
     #[test]
     fn empty_selection_fails_with_the_reason() {
         use KeySelection::{Fingerprint as Print, Glob};
 
+        // Selects by the first `digits` of the fingerprint of the sample key made of `byte`. Key 5
+        // is the rejected key of web-3, and key 9 does not exist.
         let by_prefix = |byte: u8, digits: usize| {
             Print(PublicKey([byte; 32]).fingerprint().to_string()[..digits].into())
         };
+
+        let include_decided = false;
 
         // Each case has a decision, a selection, and the expected error code and message.
         for (decision, select, code, expected_message) in [
@@ -563,13 +579,14 @@ mod tests {
             ),
         ] {
             let HttpError(failure) =
-                selected_ids(decision, select, false).expect_err(expected_message);
+                selected_ids(decision, select, include_decided).expect_err(expected_message);
             assert!(failure.message.contains(expected_message), "{failure:?}");
             assert_eq!(failure.code, code, "{failure:?}");
         }
 
         assert_eq!(
-            selected_ids(Decision::Accept, KeySelection::All, false).map(|keys| keys.len()),
+            selected_ids(Decision::Accept, KeySelection::All, include_decided)
+                .map(|keys| keys.len()),
             Ok(2)
         );
     }
@@ -582,8 +599,8 @@ mod tests {
         let shared_fingerprint = PublicKey([3; 32]).fingerprint().to_string();
         let request = |select| KeyDecision { select, include_decided: false };
         let by_fingerprint_only = request(KeySelection::Fingerprint(shared_fingerprint.clone()));
-        let HttpError(failure) =
-            select(&keys, Decision::Accept, &by_fingerprint_only).expect_err("it names two");
+        let HttpError(failure) = select(&keys, Decision::Accept, &by_fingerprint_only)
+            .expect_err("the fingerprint matches two minions");
         assert!(
             failure.message.contains("web-1 and web-4 have one and the same key"),
             "{failure:?}"
@@ -607,18 +624,20 @@ mod tests {
             let rejected_fingerprint = keys
                 .iter()
                 .find(|key| key.minion.as_str() == "web-3")
-                .expect("there")
+                .expect("web-3 has a key")
                 .fingerprint();
             let other = KeySelection::Key {
                 minion: id.parse().expect("an id"),
                 fingerprint: rejected_fingerprint.to_string(),
             };
-            let HttpError(failure) =
-                select(&keys, Decision::Accept, &request(other)).expect_err("not that one");
+            let HttpError(failure) = select(&keys, Decision::Accept, &request(other))
+                .expect_err("no eligible key is selected");
             assert!(failure.message.contains(expected_message), "{failure:?}");
         }
     }
 
+    /// Checks that a minion id with two keys (a contested minion) is never accepted by name or in
+    /// bulk. The number passed to `key` is the byte that the public key is made of.
     #[test]
     fn minion_with_two_keys_is_only_accepted_by_fingerprint() {
         let mut keys = sample_keys();

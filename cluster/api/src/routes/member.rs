@@ -17,11 +17,12 @@ use saltern_wire::master::master_name;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest time that a request waits for a rotation of the state secret to finish. The client
-/// may repeat the request afterwards.
+/// The longest time that a request waits for a rotation of the state secret, which all masters
+/// share, to finish. The client may repeat the request afterwards.
 const ROTATE_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The interval at which a request checks whether the rotation of the state secret has finished.
+/// The interval at which a request checks whether the rotation of the masters' shared state secret
+/// has finished.
 const ROTATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the handle that changes the cluster's membership on behalf of `operator`.
@@ -88,10 +89,11 @@ pub async fn transfer(
     Ok(api.answer(answer))
 }
 
-/// Handles `GET /v1/cluster/secrets`: returns the epoch of the state secret and which masters have
-/// it.
+/// Handles `GET /v1/cluster/secrets`: returns the epoch (version number) of the state secret that
+/// the masters share, and which masters have it.
 ///
-/// Fails with `NoQuorum` if this master has no master list yet, or if the tables cannot be read.
+/// Fails with `NoQuorum` if this master has no master list yet. Also fails if the tables cannot be
+/// read.
 pub async fn secrets(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<SecretsView> {
     api.read(|api, _| secrets_view(api)).await
 }
@@ -108,6 +110,8 @@ pub async fn rotate(
 ) -> ApiResult<SecretsView> {
     let request_id = request_id.bind(&api, &operator, "secret.rotate", &())?;
     let before = api.consensus.tables().secret_epochs()?;
+
+    // Request a successor to the current epoch, which is the secret's version number.
     let committed = api
         .propose(
             &operator,
@@ -146,8 +150,8 @@ pub async fn stop(
     Ok(api.answer(()))
 }
 
-/// Builds the status of the state secret: its epoch, which masters have it, and which masters are
-/// accused of distributing a wrong secret.
+/// Builds the status of the state secret that the masters share: its epoch (version number), which
+/// masters have it, and which masters are accused of distributing a wrong secret.
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message =
         "this master has not caught up with its cluster yet: try again, or ask another one";
@@ -167,7 +171,8 @@ fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let names =
         |ids: Vec<_>| ids.into_iter().map(|id| master_name(Some(&master_list), id)).collect();
 
-    // Accusations against masters that are no longer members are left out.
+    // In an accusation, one master (the witness) reports that another (the dealer) distributed a
+    // wrong secret. Accusations against masters that are no longer members are left out.
     let accusations = sharing::accusations(&api.consensus)
         .map_err(|error| HttpError::new(ApiErrorCode::Internal, error.to_string()))?;
     let wrong_dealers = accusations

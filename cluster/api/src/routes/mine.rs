@@ -56,6 +56,9 @@ pub async fn list(
     let target = query.target();
     let tables = Arc::clone(api.consensus.tables());
     let scope = operator.scope.clone();
+
+    // Finds the targeted minions within the operator's scope. The budget limits the work of
+    // matching.
     let select = move || {
         let mut budget = Budget::full();
         tables.select(&target.matcher(&mut budget)?, &scope, &mut budget)

@@ -57,6 +57,8 @@ pub async fn show(
     operator.require_read(&id)?;
 
     api.read(move |api, tables| {
+        // Only an accepted minion has an ordinal, the number that identifies it in the replicated
+        // state.
         let Some(ordinal) = tables.ordinal_of(&id) else {
             let message = match tables.key(&id).map(|key| key.state) {
                 None | Some(KeyState::Denied | KeyState::Accepted) => {
@@ -75,6 +77,8 @@ pub async fn show(
         view.coverage = Some(api.presence.coverage().into());
         view.last_job =
             tables.newest_jobs_of(&only_this_minion, JOBS_SCANNED_MAX)?.remove(&ordinal);
+
+        // The facts are the grains and the version that the minion last reported.
         if let Some(facts) = tables.facts(&id)? {
             view.version.get_or_insert(facts.version);
             view.grains = Some(facts.facts);
@@ -85,8 +89,8 @@ pub async fn show(
     .await
 }
 
-/// Builds a minion's API representation from its presence. The caller fills in the last job, the
-/// grains and the coverage.
+/// Builds a minion's API representation from what is known about its connection. The caller fills
+/// in the last job, the grains and the coverage (how many masters currently report their minions).
 fn minion_view(
     api: &Api,
     master_list: Option<&MasterList>,

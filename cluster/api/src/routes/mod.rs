@@ -93,16 +93,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use zeroize::Zeroizing;
 
-/// The maximum number of open event streams. Each stream takes a connection and a slot in every
-/// broadcast. A single client may hold only as many streams as it leaves free for others.
+/// The maximum number of open event streams. Each stream takes a connection and receives a copy of
+/// every event. A single client may hold only as many streams as it leaves free for others.
 const STREAMS_MAX: usize = 256;
 
 /// The maximum number of concurrent reads of the tables. Reads are CPU-bound, and each holds its
 /// response in memory.
 const READS_MAX: usize = 8;
 
-/// The maximum number of reads that one client may have waiting for a permit. This is about the
-/// number of connections that a client may open.
+/// The maximum number of one client's read requests that may be queued for their turn to read the
+/// tables. This is about the number of connections that a client may open.
 const READS_WAITING_MAX: usize = 1024;
 
 /// The maximum number of concurrent requests to join the cluster as a master. One client gets at
@@ -125,7 +125,8 @@ pub struct Api {
     pub consensus: Consensus,
     /// The file server, which stores the revisions of the state and pillar files.
     pub files: saltern_fileserver::Files,
-    /// The tasks that follow the sources of those files.
+    /// The tasks that watch the directories and git remotes from which state and pillar files are
+    /// published.
     followers: Arc<Followers>,
     /// The service that renders the pillars of minions.
     pub pillar: saltern_pillar::Pillars,
@@ -151,9 +152,10 @@ pub struct Api {
     pub(crate) tasks: TaskTracker,
     /// The token that a handler cancels to shut this master down gracefully.
     pub(crate) leave: CancellationToken,
-    /// This master's state in fault-injection drills, or `None` if it cannot take part in drills.
+    /// This master's lease and active faults in a fault-injection exercise (a drill), or `None` if
+    /// it cannot take part in drills.
     pub(crate) drill: Option<Drill>,
-    /// The drill reports stored on this master.
+    /// The reports of fault-injection drills that are stored on this master.
     pub(crate) reports: DrillReports,
     /// The recent history of where minions were connected, for the web UI.
     pub(crate) history: History,
@@ -179,10 +181,12 @@ pub struct Api {
 pub type ApiResult<T> = Result<Json<Answer<T>>, HttpError>;
 
 impl Api {
-    /// Creates the API of a running master.
+    /// Creates the API of the running master `node`.
     ///
-    /// `token` authenticates callers other than root and the user that this process runs as.
-    /// `proxy` holds the statistics of the ZMTP proxy in front of the minion ports.
+    /// `token` is the bootstrap token, which authenticates callers other than root and the user
+    /// that this process runs as. `proxy` holds the statistics of the ZMTP proxy in front of the
+    /// minion ports, and `schedule` the results of scheduled backups. `followers` watch the sources
+    /// of state and pillar files.
     pub fn new(
         node: &Node,
         token: Option<Zeroizing<String>>,
@@ -236,7 +240,7 @@ impl Api {
     /// Returns the time left until the deadline of the request that the current task is serving.
     /// Outside of a request, returns the default request timeout.
     pub(crate) fn time_left(&self) -> Duration {
-        let deadline = current_request().map(|asking| asking.deadline);
+        let deadline = current_request().map(|context| context.deadline);
         deadline
             .map_or(REQUEST_TIMEOUT, |deadline| deadline.saturating_sub(self.io.clock.monotonic()))
     }
@@ -262,9 +266,10 @@ impl Api {
         self.answer_to(current_request().as_ref(), value)
     }
 
-    /// Wraps `value` in a response that carries this master's current revision and staleness. The
-    /// request's context is passed explicitly, so this also works outside of the request's task.
-    fn answer_to<T>(&self, asking: Option<&RequestContext>, value: T) -> Json<Answer<T>> {
+    /// Wraps `value` in a response that carries this master's current revision (applied log index)
+    /// and how long it has been without a quorum. `context` is passed explicitly, so this also
+    /// works outside of the request's task.
+    fn answer_to<T>(&self, context: Option<&RequestContext>, value: T) -> Json<Answer<T>> {
         let tables = self.consensus.tables();
 
         // Read the time before the revision, so that the time is never later than the revision.
@@ -273,7 +278,7 @@ impl Api {
 
         // A read that a majority confirmed for this very request is not stale, even if the leader
         // has been lost since.
-        let confirmed = asking.is_some_and(RequestContext::is_confirmed);
+        let confirmed = context.is_some_and(RequestContext::is_confirmed);
         let stale_ms = if confirmed { None } else { self.consensus.quorum().stale_ms };
         Json(Answer { revision, as_of, stale_ms, master: self.credentials.name.clone(), value })
     }
@@ -308,14 +313,14 @@ impl Api {
         F: FnOnce(&Api, &Tables) -> Result<T, HttpError> + Send + 'static,
     {
         let api = Arc::clone(self);
-        let asking = current_request();
+        let context = current_request();
         let permit = self.acquire_read_permit().await?;
         let reading = tokio::task::spawn_blocking(move || {
             // The read continues after its request has timed out, so it holds the permit until it
             // finishes.
             let _permit = permit;
             let value = read(&api, api.consensus.tables())?;
-            Ok(api.answer_to(asking.as_ref(), value))
+            Ok(api.answer_to(context.as_ref(), value))
         });
 
         reading.await.unwrap_or_else(|error| {
@@ -343,7 +348,7 @@ impl Api {
     async fn acquire_read_permit(
         &self,
     ) -> Result<saltern_consensus::admission::semaphore::Permit<Client>, HttpError> {
-        let client = current_request().map_or(Client::Unknown, |asking| asking.client);
+        let client = current_request().map_or(Client::Unknown, |context| context.client);
         let timeout = self.time_left();
         match tokio::time::timeout(timeout, self.reads.acquire(client.clone())).await {
             Ok(Ok(permit)) => Ok(permit),
@@ -389,10 +394,12 @@ pub struct ZmtpProxy {
 /// Builds the router for the entire API, with authentication, a role check and a deadline on each
 /// route that needs them. `pages` builds the routes of the web UI.
 pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<Api>>) -> Router {
-    let patience = DeadlineState {
+    let deadlines = DeadlineState {
         clock: Arc::clone(&api.io.clock),
         rejections: Arc::clone(api.rejections()),
     };
+
+    // Wraps a handler in its middleware. Without a `role`, the route needs no authentication.
     let guard = |mut handler: MethodRouter<Arc<Api>>, role: Option<Role>, has_deadline: bool| {
         // Layers added later run earlier. A request is first authenticated, then its deadline
         // starts, and then its role is checked.
@@ -403,7 +410,7 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
             ));
         }
         if has_deadline {
-            handler = handler.route_layer(from_fn_with_state(patience.clone(), enforce_deadline));
+            handler = handler.route_layer(from_fn_with_state(deadlines.clone(), enforce_deadline));
         }
         if role.is_some() {
             handler = handler
@@ -415,14 +422,16 @@ pub fn router(api: Arc<Api>, pages: fn(&Arc<Api>, DeadlineState) -> Router<Arc<A
 
     let mut router = Router::new();
     for route in table::routes() {
-        router = router.route(route.path, guard(route.handler, route.role, route.stream.is_none()));
+        let has_deadline = route.stream.is_none();
+        router = router.route(route.path, guard(route.handler, route.role, has_deadline));
     }
 
+    let has_deadline = true;
     router
-        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), true))
-        .route("/readyz", guard(get(health::readyz), None, true))
+        .route("/metrics", guard(get(health::metrics), Some(Role::Viewer), has_deadline))
+        .route("/readyz", guard(get(health::readyz), None, has_deadline))
         .merge(git::router(&api))
-        .merge(pages(&api, patience))
+        .merge(pages(&api, deadlines))
         .route("/livez", get(health::livez))
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)

@@ -26,12 +26,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest time that another master may take to pass a move request to its minions. This covers
-/// two of the longest supported round trips, and is less than a client waits before it tries
-/// another master.
+/// The longest time that another master may take to tell its minions to move to a different master.
+/// This covers two of the longest supported round trips, and is less than a client waits before it
+/// tries another master.
 const DISPATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A reason for rejecting an entire request to move minions.
+/// A reason for rejecting an entire request to move minions to another master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum MoveError {
     #[error("{0} minions are too many at once: at most {MOVES_MAX}")]
@@ -124,9 +124,9 @@ pub async fn move_minions(
     } else {
         Vec::new()
     };
-    let answering = api.consensus.responding_peers();
+    let responding_peers = api.consensus.responding_peers();
     let is_responsive =
-        |id| id == own_id || (answering.contains(&id) && !unresponsive.contains(&id));
+        |id| id == own_id || (responding_peers.contains(&id) && !unresponsive.contains(&id));
 
     // A client that only polls wants the result even if the destination has died meanwhile.
     let to = match &request.to {
@@ -138,36 +138,36 @@ pub async fn move_minions(
     };
 
     // Locate each minion, and group those that still have to move by their current master.
-    let mut answer = MoveResponse::default();
-    let mut asked: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
+    let mut response = MoveResponse::default();
+    let mut to_move: BTreeMap<MasterId, Vec<(Ordinal, MinionId)>> = BTreeMap::new();
     for (minion, from) in &request.minions {
         match move_status(&api, &master_list, minion, from, to) {
-            MoveStatus::Moved(master) => drop(answer.moved.insert(minion.clone(), master)),
+            MoveStatus::Moved(master) => drop(response.moved.insert(minion.clone(), master)),
             MoveStatus::Unreachable(reason) => {
-                answer.stayed.push(UnmovedMinion { minion: minion.clone(), reason })
+                response.stayed.push(UnmovedMinion { minion: minion.clone(), reason })
             }
-            MoveStatus::Pending(..) if !request.ask => answer.asked.push(minion.clone()),
+            MoveStatus::Pending(..) if !request.ask => response.asked.push(minion.clone()),
             MoveStatus::Pending(master, ordinal) => {
-                asked.entry(master).or_default().push((ordinal, minion.clone()))
+                to_move.entry(master).or_default().push((ordinal, minion.clone()))
             }
         }
     }
 
     // Send the requests through all of those masters concurrently.
-    let dispatches = asked
+    let dispatches = to_move
         .into_iter()
         .map(|(master, minions)| dispatch_via(&api, &master_list, master, minions, to));
     for part in futures::future::join_all(dispatches).await {
-        answer.asked.extend(part.asked);
-        answer.stayed.extend(part.stayed);
+        response.asked.extend(part.asked);
+        response.stayed.extend(part.stayed);
     }
 
-    answer.asked.sort();
-    answer.stayed.sort_by(|one, other| one.minion.cmp(&other.minion));
+    response.asked.sort();
+    response.stayed.sort_by(|one, other| one.minion.cmp(&other.minion));
 
     if request.ask {
-        let asked = answer.asked.len();
-        let stayed = answer.stayed.len();
+        let asked = response.asked.len();
+        let stayed = response.stayed.len();
         let target =
             format!("{asked} minions to {}", request.to.as_deref().unwrap_or("another master"));
         api.record_audit(&operator, "minion.move", &target, None).await;
@@ -181,10 +181,10 @@ pub async fn move_minions(
         );
     }
 
-    Ok(api.answer(answer))
+    Ok(api.answer(response))
 }
 
-/// The progress of one minion that an operator wants to move.
+/// The progress of one minion that an operator wants to move to another master.
 enum MoveStatus {
     /// The minion is at the destination or, if none was given, has left its original master. Holds
     /// the name of its current master.
@@ -195,8 +195,8 @@ enum MoveStatus {
     Pending(MasterId, Ordinal),
 }
 
-/// Determines from presence whether `minion` has moved. `from` names its original master, and `to`
-/// is the destination, or `None` if any other master will do.
+/// Determines from `minion`'s current connection whether it has moved to another master. `from`
+/// names its original master, and `to` is the destination, or `None` if any other master will do.
 fn move_status(
     api: &Api,
     master_list: &MasterList,
@@ -208,6 +208,7 @@ fn move_status(
         return MoveStatus::Unreachable("no minion of this name is accepted".into());
     };
 
+    // Presence is `Unknown` if the master that would know about the minion does not respond.
     let whereabouts = api.presence.where_is(minion);
     let name = |master| master_name(Some(master_list), master);
     match (whereabouts.presence, whereabouts.master) {
@@ -237,8 +238,8 @@ fn move_status(
     }
 }
 
-/// Has `master` tell `minions`, which are connected to it, to move to `to`. Returns which minions
-/// were told, and why the others were not.
+/// Has `master` tell `minions`, which are connected to it, to move to the master `to`, or to any
+/// other if that is `None`. Returns which minions were told, and why the others were not.
 async fn dispatch_via(
     api: &Api,
     master_list: &MasterList,
@@ -247,14 +248,17 @@ async fn dispatch_via(
     to: Option<MasterId>,
 ) -> MoveResponse {
     let ordinals: Vec<Ordinal> = minions.iter().map(|(ordinal, _)| *ordinal).collect();
-    let verdicts: Result<BTreeMap<Ordinal, DispatchOutcome>, String> = if master
+
+    // Tell the minions directly if they are connected here. Otherwise forward the request over the
+    // mesh, the connections between masters.
+    let outcomes: Result<BTreeMap<Ordinal, DispatchOutcome>, String> = if master
         == api.consensus.id()
     {
         Ok(api.sessions.dispatch(&ordinals, to).into_iter().collect())
     } else {
         let request = Request::Dispatch { minions: ordinals, to };
         match api.consensus.mesh().call(master, Channel::Work, &request, DISPATCH_TIMEOUT).await {
-            Ok(Response::Dispatched(verdicts)) => Ok(verdicts.into_iter().collect()),
+            Ok(Response::Dispatched(outcomes)) => Ok(outcomes.into_iter().collect()),
             Ok(Response::Failed(cause)) => Err(cause),
             Ok(_) => Err("it answered something else".into()),
             Err(error) => Err(error.to_string()),
@@ -263,11 +267,11 @@ async fn dispatch_via(
 
     // Sort the minions into those that were told to move and those that stay.
     let name = master_name(Some(master_list), master);
-    let mut answer = MoveResponse::default();
+    let mut response = MoveResponse::default();
     for (ordinal, minion) in minions {
-        let reason = match verdicts.as_ref().map(|verdicts| verdicts.get(&ordinal)) {
+        let reason = match outcomes.as_ref().map(|outcomes| outcomes.get(&ordinal)) {
             Ok(Some(DispatchOutcome::Asked)) => {
-                answer.asked.push(minion);
+                response.asked.push(minion);
                 continue;
             }
             Ok(Some(DispatchOutcome::Absent) | None) => {
@@ -275,10 +279,10 @@ async fn dispatch_via(
             }
             Err(cause) => format!("its master, {name}, did not take the request: {cause}"),
         };
-        answer.stayed.push(UnmovedMinion { minion, reason });
+        response.stayed.push(UnmovedMinion { minion, reason });
     }
 
-    answer
+    response
 }
 
 #[cfg(test)]
@@ -286,12 +290,13 @@ mod tests {
     use super::*;
     use saltern_consensus::replica::memory::MemoryReplica;
 
+    /// Checks the errors for moving minions to a master that is unknown, draining or unresponsive.
     #[test]
     fn unusable_destination_is_rejected_with_its_name_and_a_remedy() {
         // Of three masters, the first is healthy, the second draining and the third unresponsive.
         let tables = Arc::clone(MemoryReplica::bootstrap(3)[0].replica().tables());
-        let signed = tables.master_list().expect("a directory");
-        let mut master_list = signed.decode_unverified().expect("a directory");
+        let signed = tables.master_list().expect("a master list");
+        let mut master_list = signed.decode_unverified().expect("a master list");
         master_list.masters[1].state = MasterState::Draining;
         let names: Vec<String> =
             master_list.masters.iter().map(|master| master.name.clone()).collect();
@@ -303,6 +308,7 @@ mod tests {
         assert_eq!(resolve(&names[0]), Ok(ids[0]));
         assert_eq!(resolve(&ids[0].to_string()), Ok(ids[0]), "by its number");
 
+        // Each case has a destination, the expected error code, and parts of the expected message.
         for (wanted, code, fragments) in [
             ("m9", ApiErrorCode::NotFound, vec!["\"m9\"".to_owned(), names.join(", ")]),
             (
@@ -315,7 +321,7 @@ mod tests {
             let error = resolve(wanted).expect_err(wanted);
             assert_eq!(error.code(), code, "{wanted}");
             let message = error.to_string();
-            assert!(fragments.iter().all(|fragments| message.contains(fragments)), "{message}");
+            assert!(fragments.iter().all(|fragment| message.contains(fragment)), "{message}");
         }
     }
 }

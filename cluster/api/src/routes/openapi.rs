@@ -100,6 +100,7 @@ impl Route {
     /// Builds the OpenAPI operation object for this route, and adds the schemas that it uses to
     /// `schemas`.
     fn operation(&self, schemas: &mut SchemaGenerator) -> Value {
+        // Derive an identifier from the path: `/v1/jobs/{jid}` becomes `_jobs_jid`.
         let path_id = self
             .path
             .trim_start_matches("/v1")
@@ -128,11 +129,13 @@ impl Route {
                 .push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
         }
 
+        // In OpenAPI, an empty `security` list means that no authentication is needed.
         match self.role {
             Some(role) => operation.fields["x-saltern-role"] = json!(role),
             None => operation.fields["security"] = json!([]),
         }
 
+        // A streaming route declares its media type. Every other route accepts a deadline.
         match self.stream {
             Some(media_type) => {
                 operation.fields["responses"]["200"]["content"] = json!({ media_type: {} })

@@ -103,6 +103,8 @@ pub async fn set_secret(
     // reader test guesses. A retry's value is compared below instead.
     let request_id =
         request_id.bind(&api, &operator, "secret.set", &(&name, value.is_some(), &readers))?;
+
+    // Encrypt (seal) the value before it enters the log.
     let sealed = match &value {
         Some(value) => Some(seal(&api, value).await?),
         None => None,
@@ -159,8 +161,11 @@ pub async fn delete_secret(
     Ok(api.answer(secret))
 }
 
-/// Validates and encrypts the value of a secret, after a majority has confirmed that this master's
-/// keys are current.
+/// Validates and encrypts the value of a pillar secret, after a majority has confirmed that this
+/// master's encryption keys are current.
+///
+/// Fails if the value is invalid, if there is no quorum, or if the keys are unavailable or being
+/// rotated.
 async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     check_secret(value).map_err(invalid)?;
     api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;

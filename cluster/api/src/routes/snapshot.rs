@@ -39,7 +39,9 @@ pub async fn save(
     let permit = acquire_backup_permit(&api)?;
     api.consensus.confirm(CONFIRM_TIMEOUT).await?;
 
-    // Refuse if this master fails to fetch revisions that other masters still have.
+    // Refuse if this master has failed to fetch file revisions that other masters still have.
+    // `missing` counts the revisions that this master lacks, and `lost` those of them that no
+    // master has.
     let survey = api.files.survey().await;
     if survey
         .status(api.consensus.id())
@@ -68,6 +70,7 @@ pub async fn save(
         let _ = disk_work.run(move || write_archive(&writer_api, &sender, permit)).await;
     });
 
+    // Stream the sections of the archive as the writer produces them.
     let sections = futures::stream::unfold(receiver, |mut receiver| async {
         Some((receiver.recv().await?, receiver))
     });

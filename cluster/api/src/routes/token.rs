@@ -21,10 +21,10 @@ pub async fn whoami(
     Extension(operator): Extension<Operator>,
     _: Fresh,
 ) -> ApiResult<WhoAmI> {
-    let held = operator.token.and_then(|id| api.consensus.tables().token(id));
-    let grant = held.as_ref().map(|held| held.record.grant.clone());
+    let stored = operator.token.and_then(|id| api.consensus.tables().token(id));
+    let grant = stored.as_ref().map(|stored| stored.record.grant.clone());
     let grant = grant.unwrap_or(Grant::from_role(operator.role));
-    let expires = held.map(|held| held.record.expires);
+    let expires = stored.map(|stored| stored.record.expires);
     Ok(api.answer(WhoAmI { name: operator.name, grant, token: operator.token, expires }))
 }
 
@@ -43,12 +43,12 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<TokenR
 pub async fn create(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
-    name: ClientRequestId,
+    request_id: ClientRequestId,
     JsonBody(request): JsonBody<TokenRequest>,
 ) -> ApiResult<NewToken> {
     // A client that repeats the command generates a new token, so the token is left out when the
     // request id is bound. Such a retry gets the `Conflict` error below.
-    let name = name.bind(
+    let request_id = request_id.bind(
         &api,
         &operator,
         "token.create",
@@ -65,6 +65,7 @@ pub async fn create(
     let (id, public_key) = match (&request.client_token, &generated) {
         (Some(provided), _) => (provided.id, provided.public_key),
         (None, Some(generated)) => (generated.id, generated.public_key()),
+        // This cannot happen, because a token was generated above if the client sent none.
         (None, None) => {
             return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again"));
         }
@@ -78,7 +79,7 @@ pub async fn create(
         ttl_ms: request.ttl_ms,
     };
 
-    api.propose(&operator, Command::Access(command), name).await?.applied?;
+    api.propose(&operator, Command::Access(command), request_id).await?.applied?;
     let Some(stored) = api.consensus.tables().token(id) else {
         // An earlier attempt of this request created a token with another id. The client missed
         // that response, so the secret is lost.
@@ -112,11 +113,11 @@ pub async fn revoke(
     State(api): State<Arc<Api>>,
     Extension(operator): Extension<Operator>,
     PathPart(id_or_name): PathPart,
-    name: ClientRequestId,
+    request_id: ClientRequestId,
 ) -> ApiResult<TokenRecord> {
-    let name = name.bind(&api, &operator, "token.revoke", &id_or_name)?;
+    let request_id = request_id.bind(&api, &operator, "token.revoke", &id_or_name)?;
     let record = find(api.consensus.tables(), &id_or_name)?;
-    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), name)
+    api.propose(&operator, Command::Access(AccessCommand::Revoke { id: record.id }), request_id)
         .await?
         .applied?;
 

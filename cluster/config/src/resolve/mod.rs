@@ -1,5 +1,5 @@
-//! Turns the keys into a [`Config`]: applies the defaults, and rejects keys that contradict each
-//! other.
+//! Turns the configuration keys into a [`Config`]: applies the defaults, and rejects keys that
+//! contradict each other.
 
 mod pillar;
 mod sources;
@@ -22,7 +22,10 @@ struct Ports {
     api: u16,
 }
 
-/// Builds the configuration from `keys`. `hostname` is the default for `id` and `advertise`.
+/// Builds a master's configuration from the raw configuration `keys`, filling in defaults.
+/// `hostname` is the default for `id` and `advertise`.
+///
+/// Fails if a value is invalid or keys contradict each other.
 pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigError> {
     let sources = sources::resolve(keys.clone()).map_err(ConfigError::Contradiction)?;
     let pillar = pillar::resolve(&keys);
@@ -38,8 +41,11 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
     let mesh_advertise = mesh_address(&keys, &advertise, ports.mesh)?;
 
     let timing = timing(&keys)?;
-    let is_own_timing = overrides_timing(&keys);
+    let has_explicit_timing = overrides_timing(&keys);
     let backup = backup_plan(&keys)?;
+
+    // Cluster-wide settings live in the replicated state. The configuration only gives their
+    // initial values (the seeds).
     let configured_settings = keys.cluster_settings();
     let seeds = initial_settings(&configured_settings)?;
 
@@ -65,7 +71,7 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
         log_level: keys.log_level.unwrap_or_default(),
         log_format: keys.log_format.unwrap_or_default(),
         timing,
-        has_explicit_timing: is_own_timing,
+        has_explicit_timing,
         snapshot_entries: keys.snapshot_entries.unwrap_or(100_000).max(1),
         log_keep_entries: keys.log_keep_entries.unwrap_or(2_000),
         log_compact_mib: keys.log_compact_mib.unwrap_or(256).max(1),
@@ -168,10 +174,12 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
     Ok(ports)
 }
 
-/// Returns the Raft timing of the configured profile, with any overrides from the timing keys.
+/// Returns the Raft timing of the configured profile (`lan`, `metro` or `geo`), overridden by
+/// `heartbeat_ms`, `election_ms_min` and `election_ms_max` where they are set.
 ///
-/// Fails if the values are inconsistent, or if the overrides are equal to a profile.
+/// Fails if the values are inconsistent, or if the overridden timing equals that of a profile.
 fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
+    // If the configuration names no fixed profile, start from the default one.
     let profile = keys.profile.unwrap_or_default().fixed().unwrap_or_default();
     let defaults = profile.timing();
     let heartbeat_ms = keys.heartbeat_ms.unwrap_or(defaults.heartbeat_ms);
@@ -204,7 +212,7 @@ fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
     Ok(timing)
 }
 
-/// Returns whether any key overrides the Raft timing of the profile.
+/// Returns whether the configuration sets the Raft heartbeat or election timeout explicitly.
 fn overrides_timing(keys: &MasterKeys) -> bool {
     keys.heartbeat_ms.is_some() || keys.election_ms_min.is_some() || keys.election_ms_max.is_some()
 }

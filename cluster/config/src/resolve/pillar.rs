@@ -11,7 +11,9 @@ const GPG_KEYDIR: &str = "/var/lib/saltern/gpgkeys";
 /// The lowest memory limit for a template worker, in MiB. With less, a worker may fail to start.
 const MEMORY_MIB_MIN: u64 = 128;
 
-/// Builds the configuration of pillar rendering.
+/// Builds the configuration of pillar rendering from the master's configuration `keys`.
+///
+/// `worker` configures the process that renders pillar, and `bridge` the use of an installed Salt.
 pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
     let options = [
         ("pillar_source_merging_strategy", json!(keys.pillar_source_merging_strategy)),
@@ -24,7 +26,8 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
     ];
 
     // Drop options that have their default value, so that spelling out a default does not change
-    // the digest of the settings.
+    // the digest of the settings. One list serves all options: `smart` is the default merging
+    // strategy, and `jinja|yaml` the default renderer.
     let defaults = [json!(null), json!(false), json!({}), json!("smart"), json!("jinja|yaml")];
     let options = options.into_iter().filter(|(_, value)| !defaults.contains(value));
     PillarConfig {

@@ -12,6 +12,7 @@ const UPDATE_INTERVAL_SECONDS: u64 = 60;
 ///
 /// Fails with a message for the operator if a remote is invalid or keys contradict each other.
 pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
+    // The global `gitfs_*` keys are the defaults for each remote in `gitfs_remotes`.
     let defaults = RemoteOptions {
         base: keys.gitfs_base,
         root: keys.gitfs_root,
@@ -21,9 +22,9 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
         ..RemoteOptions::default()
     };
 
-    let files =
+    let file_remotes =
         keys.gitfs_remotes.into_iter().flatten().map(|entry| entry.for_files(defaults.clone()));
-    let pillar = keys.git_pillar.into_iter().flatten().map(RemoteEntry::for_pillar);
+    let pillar_remotes = keys.git_pillar.into_iter().flatten().map(RemoteEntry::for_pillar);
     let config = SourcesConfig {
         fileserver_backend: keys.fileserver_backend.unwrap_or_default(),
         file_roots: keys.file_roots.unwrap_or_default(),
@@ -35,8 +36,8 @@ pub(super) fn resolve(keys: MasterKeys) -> Result<SourcesConfig, String> {
             .repository_mib
             .map_or(REPOSITORY_BYTES_MAX, |mib| u64::from(mib.get()) << 20),
         sls_check_ignore: keys.sls_check_ignore.unwrap_or_default(),
-        gitfs_remotes: files.collect::<Result<_, _>>()?,
-        git_pillar: pillar.collect::<Result<_, _>>()?,
+        gitfs_remotes: file_remotes.collect::<Result<_, _>>()?,
+        git_pillar: pillar_remotes.collect::<Result<_, _>>()?,
         update_interval: Duration::from_secs(
             keys.gitfs_update_interval.unwrap_or(UPDATE_INTERVAL_SECONDS),
         ),

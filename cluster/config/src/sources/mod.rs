@@ -86,7 +86,8 @@ impl SourcesConfig {
             ));
         }
 
-        // Link targets must be absolute, and need a watched directory to have any effect.
+        // Link targets are the places outside a watched directory that its symbolic links may point
+        // to. They must be absolute, and need a watched directory to have any effect.
         for tree in TreeKind::ALL {
             let LinkPolicy { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
@@ -140,8 +141,8 @@ impl SourcesConfig {
         }
     }
 
-    /// Returns the precedence of a source among the sources of an environment. If several have the
-    /// same file, the lowest rank wins.
+    /// Returns the precedence of a file source (such as a watched directory or a git remote) among
+    /// those of an environment. If several have the same file, the lowest rank wins.
     ///
     /// `index` is the source's position among those of its `kind`. Sources that users push or
     /// upload rank before those from the configuration.

@@ -189,8 +189,8 @@ impl Remote {
     fn new(url: &str, options: RemoteOptions) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
 
-        // Over HTTP, even a bare user name is refused, because git hosting services accept a token
-        // there.
+        // Refuse credentials in the URL (`user:password@host`). Over HTTP, even a bare user name is
+        // refused, because git hosting services accept a token there.
         if let Some((user, host)) =
             rest.split('/').next().and_then(|authority| authority.rsplit_once('@'))
             && (scheme.starts_with("http") || user.contains(':'))
@@ -200,7 +200,8 @@ impl Remote {
             ));
         }
 
-        // Git would read a leading `-` as an option.
+        // Git would read a leading `-` as an option. Anything but an absolute path needs a `:`, as
+        // in `https://host` or `host:path`.
         if url.starts_with('-')
             || url.contains(char::is_control)
             || !(url.contains(':') || url.starts_with('/'))
@@ -216,6 +217,8 @@ impl Remote {
             ));
         }
 
+        // Validate every root and mountpoint that is set, for one environment or for the whole
+        // remote.
         let environment_paths =
             options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
         for path in environment_paths.chain([&options.root, &options.mountpoint]).flatten() {

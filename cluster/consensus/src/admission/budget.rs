@@ -104,7 +104,7 @@ mod tests {
                 "{greedy_senders}: {} free",
                 budget.free()
             );
-            assert!(budget.take(1000, share / 3).is_some(), "who holds nothing finds a place");
+            assert!(budget.take(1000, share / 3).is_some(), "a new sender can still reserve");
 
             drop(reservations);
             assert_eq!(budget.free(), 64_000);

@@ -73,9 +73,9 @@ impl ConnectionLimiter {
         }
 
         let number = connections.back().map_or(0, |newest| newest.number + 1);
-        let cut = CancellationToken::new();
-        connections.push_back(TrackedConnection { number, address, eviction: cut.clone() });
-        Some(PreAuthSlot { limiter: self.clone(), number, eviction: cut })
+        let eviction = CancellationToken::new();
+        connections.push_back(TrackedConnection { number, address, eviction: eviction.clone() });
+        Some(PreAuthSlot { limiter: self.clone(), number, eviction })
     }
 
     /// Returns the counts `(refused, evicted)` since the limiter was created. A connection is
@@ -118,9 +118,9 @@ mod tests {
     #[test]
     fn the_oldest_connection_is_evicted_for_a_newcomer() {
         let limiter = ConnectionLimiter::new(LimiterConfig { total: 2, per_address: 2 });
-        let first = limiter.admit(address(1)).expect("room");
-        let second = limiter.admit(address(2)).expect("room");
-        let third = limiter.admit(address(3)).expect("room, at the cost of the first");
+        let first = limiter.admit(address(1)).expect("a slot");
+        let second = limiter.admit(address(2)).expect("a slot");
+        let third = limiter.admit(address(3)).expect("a slot, by evicting the first");
         assert!(
             first.eviction.is_cancelled()
                 && !second.eviction.is_cancelled()
@@ -129,7 +129,7 @@ mod tests {
 
         drop(first);
         drop(second);
-        let fourth = limiter.admit(address(4)).expect("room");
+        let fourth = limiter.admit(address(4)).expect("a slot");
         assert!(!third.eviction.is_cancelled() && !fourth.eviction.is_cancelled());
         assert_eq!(limiter.refused_and_evicted(), (0, 1));
     }
@@ -137,8 +137,8 @@ mod tests {
     #[test]
     fn an_address_at_its_limit_is_refused_without_evicting_others() {
         let limiter = ConnectionLimiter::new(LimiterConfig { total: 3, per_address: 1 });
-        let honest = limiter.admit(address(1)).expect("room");
-        let stranger = limiter.admit(address(2)).expect("room");
+        let honest = limiter.admit(address(1)).expect("a slot");
+        let stranger = limiter.admit(address(2)).expect("a slot");
         assert!((0..100).all(|_| limiter.admit(address(2)).is_none()));
         assert!(!honest.eviction.is_cancelled());
 

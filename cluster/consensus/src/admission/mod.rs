@@ -21,8 +21,8 @@ pub mod workers;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The origin of a request, as the key for fair limits. One client's limits never depend on
-/// another's.
+/// The origin of a request, by which rate and concurrency limits are counted. One client's limits
+/// never depend on another's.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Client {
     /// A user of this machine. All processes of the user count as one client.

@@ -164,6 +164,6 @@ mod tests {
         }
         assert_eq!(buckets.by_key.len(), 100);
         assert!(!buckets.take(99_999, Duration::ZERO));
-        assert!(buckets.take(99_999, SECOND * 2), "those who were silent are forgotten");
+        assert!(buckets.take(99_999, SECOND * 2), "idle keys are discarded");
     }
 }

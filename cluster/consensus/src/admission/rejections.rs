@@ -59,7 +59,7 @@ pub enum Reason {
     SessionSilent,
     /// A minion reports mine values too often.
     MineRate,
-    /// A minion attaches too often.
+    /// A minion opens new sessions with this master too often.
     AttachRate,
     /// There are too many sessions of minions whose keys are not accepted.
     UnacceptedSessions,
@@ -72,13 +72,15 @@ pub enum Reason {
     NotAccepted,
     /// Too many handshakes are in progress.
     Handshakes,
-    /// An address keeps letting its handshake slots expire unused, or its handshakes keep failing.
+    /// An IP address keeps reserving capacity for a handshake without using it, or its handshakes
+    /// keep failing.
     SlotsWasted,
-    /// Too many proposals are in progress in the control lane.
+    /// Too many control proposals (such as operators' commands) are in progress.
     ControlLane,
-    /// Too many proposals are in progress in the bulk lane.
+    /// Too many bulk proposals (such as minions' returns) are in progress.
     BulkLane,
-    /// A bulk proposal arrived while the storage engine was stalling writes.
+    /// A bulk proposal (such as minions' returns) arrived while the storage engine was stalling
+    /// writes.
     WriteStall,
     /// A proposal arrived while no majority of the masters was reachable.
     NoQuorum,
@@ -382,14 +384,14 @@ mod tests {
         }
 
         rejections.count_and_report(Reason::SessionRate, "web-2");
-        assert_eq!(notices.try_recv().expect("told").data["who"], "web-1");
-        assert_eq!(notices.try_recv().expect("told").data["who"], "web-2");
+        assert_eq!(notices.try_recv().expect("a notice").data["who"], "web-1");
+        assert_eq!(notices.try_recv().expect("a notice").data["who"], "web-2");
         assert!(notices.try_recv().is_err());
 
         // After a minute, the offender is reported again with the count of suppressed reports.
         clock.0.store(60_001, Ordering::Relaxed);
         rejections.count_and_report(Reason::SessionRate, "web-1");
-        let again = notices.try_recv().expect("told again");
+        let again = notices.try_recv().expect("a second notice");
         assert_eq!(
             (again.tag.as_str(), &again.data["suppressed"]),
             ("saltern/notice/session_rate", &json!(99))

@@ -49,7 +49,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
     ///
     /// Fails with [`QueueFull`] if the client already has the maximum number of requests waiting.
     pub async fn acquire(&self, client: K) -> Result<Permit<K>, QueueFull> {
-        let granted = {
+        let permit_receiver = {
             let mut waiters = self.lock();
             if waiters.free > 0 {
                 waiters.free -= 1;
@@ -76,7 +76,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
 
         // Receiving cannot fail, because the sender stays queued until it delivers a permit, and
         // `self` keeps the queues alive.
-        granted.await.map_err(|_| QueueFull)
+        permit_receiver.await.map_err(|_| QueueFull)
     }
 
     fn new_permit(&self) -> Permit<K> {
@@ -87,7 +87,7 @@ impl<K: Ord + Clone> FairSemaphore<K> {
         self.0.lock()
     }
 
-    /// Hands a released permit to the next waiter, or marks it as free if nobody is waiting.
+    /// Hands a released permit to the next waiter, or marks it as free if there is no waiter.
     fn release(&self) {
         let mut waiters = self.lock();
         while let Some(client) = waiters.order.pop_front() {
@@ -125,9 +125,12 @@ impl<K: Ord + Clone> Drop for Permit<K> {
 mod tests {
     use super::*;
 
+    /// Checks that permits go to the waiting clients in turn, so that one client's long queue does
+    /// not delay the others.
     #[tokio::test]
     async fn a_client_with_many_requests_waits_behind_itself() {
-        let semaphore = FairSemaphore::new(2, 1000);
+        let (permits, waiting_per_client_max) = (2, 1000);
+        let semaphore = FairSemaphore::new(permits, waiting_per_client_max);
         let served = Arc::new(Mutex::new(Vec::new()));
         let held =
             (semaphore.acquire(0).await.expect("free"), semaphore.acquire(0).await.expect("free"));
@@ -139,7 +142,7 @@ mod tests {
             let semaphore = semaphore.clone();
             let served = Arc::clone(&served);
             tasks.push(tokio::spawn(async move {
-                let _permit = semaphore.acquire(client).await.expect("a line");
+                let _permit = semaphore.acquire(client).await.expect("the queue has capacity");
                 served.lock().push(client);
                 tokio::task::yield_now().await;
             }));
@@ -174,7 +177,7 @@ mod tests {
         assert_eq!(semaphore.acquire("a").await.err(), Some(QueueFull));
         waiting.pop();
         let mut again = Box::pin(semaphore.acquire("a"));
-        assert!(futures::poll!(&mut again).is_pending(), "there is room in the line again");
+        assert!(futures::poll!(&mut again).is_pending(), "the queue has capacity again");
 
         drop(waiting);
         let mut other = Box::pin(semaphore.acquire("b"));
@@ -183,7 +186,7 @@ mod tests {
         // The released permit skips the cancelled waiters of "a" and goes to "b".
         drop(again);
         drop(held);
-        let permit = other.await.expect("its turn");
+        let permit = other.await.expect("a permit");
         drop(permit);
         assert_eq!(semaphore.lock().free, 1);
     }

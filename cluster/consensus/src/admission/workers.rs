@@ -7,8 +7,8 @@ use super::semaphore::{FairSemaphore, QueueFull};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use tokio::runtime::Handle;
 
-/// The maximum number of computations that run at a time. It is small because each may use as much
-/// memory as evaluating one target is allowed to.
+/// The maximum number of long computations that the worker pool runs at a time. It is small because
+/// each may use the full memory allowance for matching a target expression against the minions.
 const RUNNING_MAX: usize = 4;
 
 /// The maximum number of computations that one caller may have waiting.

@@ -134,7 +134,7 @@ impl RootKey {
     /// passphrase is wrong or the file was modified, and with `Derivation` if Argon2 rejects the
     /// parameters.
     pub fn open(text: &str, passphrase: &str) -> Result<Self, RootKeyError> {
-        let malformed = |cause: String| RootKeyError::Malformed(cause);
+        let malformed = |reason: String| RootKeyError::Malformed(reason);
         let file: RootKeyFile =
             serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
         if file.saltern_root_key != FORMAT {
@@ -169,6 +169,8 @@ impl RootKey {
         let plaintext = Zeroizing::new(
             plaintext.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?,
         );
+
+        // `Share` is the type of any secret signing key. Here it holds the whole CA key.
         let key = Share::from_bytes(&plaintext).map_err(|error| malformed(error.to_string()))?;
         if key.public_key().fingerprint() != file.ca_fingerprint {
             return Err(malformed("its key is not the one it names".into()));
@@ -223,13 +225,13 @@ mod tests {
         assert_eq!(RootKey::open(&text, PASSPHRASE), Ok(root_key()));
         assert_eq!(RootKey::open(&text, "correct horse batterY"), Err(RootKeyError::Decryption));
         assert!(!text.contains(&hex::encode(root_key().key.to_bytes().as_slice())));
-        assert_ne!(sealed(), text, "salt and nonce are drawn");
+        assert_ne!(sealed(), text, "salt and nonce are random");
     }
 
     #[test]
     fn a_changed_file_and_a_weak_passphrase_are_refused() {
         let text = sealed();
-        let position = text.find("sealed\":\"").expect("there") + 60;
+        let position = text.find("sealed\":\"").expect("the field exists") + 60;
         let digit = if &text[position..=position] == "0" { "1" } else { "0" };
         let tampered = format!("{}{digit}{}", &text[..position], &text[position + 1..]);
         assert_eq!(RootKey::open(&tampered, PASSPHRASE).err(), Some(RootKeyError::Decryption));

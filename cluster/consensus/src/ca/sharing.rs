@@ -43,11 +43,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// The timeout for a new holder to collect its parts from the dealers and form its share of the CA
-/// key.
+/// The timeout for a master to form its new share of the CA key, from the parts that it fetches
+/// from the current shareholders.
 const FORM_SHARE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeout for a dealer to return its commitment, or one part of a share of the CA key.
+/// The timeout for a current holder of a CA key share to respond during a redistribution of the
+/// key, with either its public commitment or its part of a new share.
 const DEAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout for catching up with the leader's commit index before acting on the log.
@@ -68,12 +69,14 @@ pub enum FormShareError {
 struct SuspectDealers {
     /// The dealers that are reported in the log for sending a wrong part or commitment.
     accused: BTreeSet<MasterId>,
-    /// The number of failures of each dealer since the last successful sharing.
+    /// The number of failures of each dealer (a master that hands out parts of new CA key shares)
+    /// since the key was last redistributed successfully.
     failures: BTreeMap<MasterId, u32>,
 }
 
 impl SuspectDealers {
-    /// Collects the accusations from the log and the failure counts from this master's memory.
+    /// Collects the evidence against unreliable holders of CA key shares: the accusations in the
+    /// replicated tables, and the failure counts in this master's memory.
     fn read(consensus: &Consensus) -> Result<Self, CaError> {
         let accused = accusations(consensus)?.iter().map(|accusation| accusation.dealer).collect();
         Ok(Self { accused, failures: consensus.signer().dealer_failures().clone() })
@@ -83,9 +86,12 @@ impl SuspectDealers {
         self.accused.contains(&dealer) || self.failures.contains_key(&dealer)
     }
 
-    /// Returns the `threshold` most reliable of the `candidates`, sorted by id. Accused dealers
-    /// rank last, and then fewer failures rank higher. Among equals, masters in `staying` are
-    /// preferred, because a leaving master may disappear at any moment.
+    /// Chooses the `threshold` most reliable `candidates` as dealers, the masters that hand out new
+    /// CA key shares. Returns them sorted by id.
+    ///
+    /// Masters accused of sending wrong data rank last, and then fewer failures rank higher. Among
+    /// equals, the masters `staying` in the cluster are preferred, because a leaving master may
+    /// disappear at any moment.
     fn choose_dealers(
         &self,
         candidates: &[MasterId],
@@ -159,6 +165,9 @@ pub async fn reshare_among(
     consensus: &Consensus,
     voters: &BTreeSet<MasterId>,
 ) -> Result<(), CaError> {
+    // No master has the whole CA key. Each holder has a share, and `threshold` of them can sign
+    // together. A "sharing" is one numbered distribution of shares, and the "custody" is the
+    // replicated record of who holds them.
     let reachable = consensus.reachable();
     let master_list = current_master_list(consensus.tables())?;
     let desired: BTreeSet<MasterId> =
@@ -186,7 +195,8 @@ pub async fn reshare_among(
         return Ok(());
     }
 
-    // Choose dealers among the current holders that can still use their share, and log the sharing.
+    // Choose the dealers (which hand out the new shares) among the current holders that can still
+    // use their share, and commit the plan to the log.
     let dealers_needed = usize::from(current.threshold);
     let mut candidates: Vec<MasterId> = current.shares.iter().map(|(holder, _)| *holder).collect();
     candidates.retain(|holder| reachable.contains(holder) && !lost.contains(holder));
@@ -219,7 +229,11 @@ pub async fn reshare_among(
             }
             Ok(_) => errors
                 .push(format!("master {holder}: its share does not fit the dealers' commitments")),
-            Err(FormShareError::Holder(cause)) => errors.push(format!("master {holder}: {cause}")),
+            Err(FormShareError::Holder(reason)) => {
+                errors.push(format!("master {holder}: {reason}"))
+            }
+
+            // The holder (the witness) reports the dealers from which it got no valid part.
             Err(FormShareError::Dealers(faults)) => {
                 for dealer in &sharing.dealers {
                     let Some((_, fault)) = faults.iter().find(|(named, _)| named == dealer) else {
@@ -267,7 +281,10 @@ pub async fn reshare_among(
 }
 
 /// Commits to the log that `dealers` will hand out new shares of the CA key to `holders`, unless
-/// the same sharing is already in progress. Returns the sharing and the dealers' commitments.
+/// the same redistribution is already in progress.
+///
+/// Returns the redistribution (a `Sharing`), and the dealers' public commitments against which the
+/// new shares are verified.
 async fn begin_sharing(
     consensus: &Consensus,
     dealers: Vec<MasterId>,
@@ -297,8 +314,9 @@ async fn begin_sharing(
     Ok((sharing, commitments))
 }
 
-/// Requests a commitment from each dealer of `sharing`, and verifies it against the dealer's public
-/// share in `current`.
+/// Requests a commitment from each dealer of `sharing`, a planned redistribution of the CA key. A
+/// dealer is a current shareholder, and its commitment is public data that fixes how it will split
+/// its share. Each commitment is verified against the dealer's public share in `current`.
 ///
 /// Fails if any dealer is unavailable or sends a wrong commitment. Each such fault is recorded.
 async fn collect_commitments(
@@ -331,8 +349,9 @@ async fn collect_commitments(
     if errors.is_empty() { Ok(commitments) } else { Err(CaError::Unavailable(errors.join("; "))) }
 }
 
-/// Counts a failure against a dealer of CA key shares. If the dealer sent wrong data, also commits
-/// an accusation to the log, unless there is one already. Returns a description of the failure.
+/// Counts a failure against a master that was to hand out parts of new CA key shares (a dealer). If
+/// it sent wrong data, also commits `accusation` to the log, unless it is accused already. Returns
+/// a description of the failure.
 async fn record_dealer_fault(
     consensus: &Consensus,
     accusation: Accusation,
@@ -368,8 +387,9 @@ async fn record_dealer_fault(
     }
 }
 
-/// Requests the commitment of `dealer`, which may be this master, for `sharing`. `from` is the
-/// number of the sharing that is currently in effect.
+/// Requests that `dealer`, which may be this master, commits to how it will split its CA key share
+/// in the planned redistribution `sharing`. `from` is the number of the distribution that is
+/// currently in effect.
 async fn request_commitment(
     consensus: &Consensus,
     dealer: MasterId,
@@ -389,9 +409,10 @@ async fn request_commitment(
     }
 }
 
-/// Returns this master's commitment as a dealer in the new `sharing` of the CA key. The commitment
-/// fixes the polynomial with which this master would split its current share, which belongs to
-/// sharing number `from`. It reveals no secret, so any master may request it.
+/// Returns this master's commitment for `sharing`, a planned redistribution of the CA key.
+///
+/// The commitment fixes the polynomial with which this master would split its current share, which
+/// stems from distribution number `from`. It reveals no secret, so any master may request it.
 ///
 /// Fails if `sharing` involves too many masters, if there is no quorum, if sharing `from` is not in
 /// effect, or if this master's share is lost or damaged.
@@ -440,8 +461,9 @@ fn own_share(consensus: &Consensus, current: &Holders) -> Result<Share, CaError>
     Ok(share)
 }
 
-/// Returns a copy of `sharing`. If a test has enabled the planted bug `WholeKeyEach`, the copy has
-/// a threshold of 1, so that every holder gets the complete key.
+/// Returns a copy of `sharing`, a redistribution of the CA key. If a test has enabled the
+/// deliberate bug `WholeKeyEach` to prove that it would be detected, the copy has a threshold of 1,
+/// so that every holder gets the complete key.
 fn with_planted_bug(sharing: &Sharing) -> Sharing {
     let threshold = if planted::is(Planted::WholeKeyEach) { 1 } else { sharing.threshold };
     Sharing { threshold, ..sharing.clone() }
@@ -453,8 +475,8 @@ async fn propose(consensus: &Consensus, command: SecretCommand) -> Result<(), Ca
     committed?.applied.map(drop).map_err(|refused| CaError::Rejected(refused.to_string()))
 }
 
-/// Requests that `holder`, which may be this master, forms its share for sharing `number`. Returns
-/// the public key of the new share.
+/// Requests that `holder`, which may be this master, forms its new CA key share in redistribution
+/// `number`. Returns the public key of the new share.
 async fn request_form_share(
     consensus: &Consensus,
     holder: MasterId,
@@ -475,9 +497,10 @@ async fn request_form_share(
     }
 }
 
-/// Forms this master's new share of the CA key for sharing `number`, by fetching a part from each
-/// dealer and adding up the parts. Returns the share's public key once the share is on disk.
-/// Calling it again returns the same key.
+/// Forms this master's new share of the CA key in redistribution (sharing) `number`. Fetches a part
+/// from each dealer (a current shareholder chosen by the leader), and adds up the parts.
+///
+/// Returns the share's public key once the share is on disk. Calling it again returns the same key.
 ///
 /// Fails with `Dealers` if any dealer supplies no valid part. Fails with `Holder` if the sharing is
 /// not in progress or the share cannot be stored.
@@ -517,14 +540,17 @@ pub async fn form_own_share(
     let current_number = custody.holders.number;
     let store = move || store_share(&shares, current_number, number, &bytes);
     let stored = consensus.group().machine().disk_work().run(store).await;
+
+    // `stored` is nested: the disk task can fail to run, and the write itself can fail.
     stored.and_then(|stored| stored).map_err(|error| {
         FormShareError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}"))
     })?;
     Ok(share.public_key())
 }
 
-/// Requests this master's part of sharing `number` from `dealer`, and verifies the part against the
-/// dealer's `commitment`.
+/// Fetches one part of this master's new CA key share from the current shareholder `dealer`, for
+/// redistribution `number`. Verifies the part against the `commitment` that the dealer published
+/// beforehand.
 async fn fetch_part(
     consensus: &Consensus,
     dealer: MasterId,
@@ -550,10 +576,10 @@ async fn fetch_part(
     if commitment.matches_part(consensus.id(), &part) { Ok(part) } else { Err(DealerFault::Wrong) }
 }
 
-/// Stores `share` as this master's CA key share for sharing `number`.
+/// Stores `share` as this master's CA key share from redistribution `number`.
 ///
-/// Also erases the shares of abandoned sharings, whose numbers lie between `current_number` (the
-/// sharing in effect) and `number`. A share with a higher number may have been formed in the
+/// Also erases the shares of abandoned redistributions, whose numbers lie between `current_number`
+/// (the one in effect) and `number`. A share with a higher number may have been formed in the
 /// meantime, and is retained.
 fn store_share(
     shares: &Keyring,
@@ -565,8 +591,8 @@ fn store_share(
     shares.add(number, share)
 }
 
-/// Splits this master's share of the CA key for sharing `number`, and returns the part for
-/// `holder`.
+/// Splits this master's share of the CA key for redistribution (sharing) `number`, and returns the
+/// part that goes into the new share of `holder`. A master that does this is called a dealer.
 ///
 /// Fails with `Rejected` if that sharing is not in progress, if it does not name this master as a
 /// dealer and `holder` as a holder, or if its holders do not match the voters. Also fails without a
@@ -596,6 +622,8 @@ pub async fn deal_part(
         )));
     }
 
+    // Outside of builds that plant a bug to test the checkers, `with_planted_bug` leaves the
+    // sharing unchanged.
     Ok(own_share(consensus, &custody.holders)?.part_for(
         consensus.id(),
         holder,
@@ -603,10 +631,10 @@ pub async fn deal_part(
     ))
 }
 
-/// Catches up with the log and returns sharing `number` of the CA key, with the record of the key's
-/// holders from the same point in the log.
+/// Catches up with the log and returns redistribution `number` of the CA key, with the record of
+/// the key's holders from the same point in the log.
 ///
-/// Fails if there is no quorum, or if that sharing is not the one in progress.
+/// Fails if there is no quorum, or if that redistribution is not the one in progress.
 async fn sharing_in_progress(
     consensus: &Consensus,
     number: u64,
@@ -632,8 +660,8 @@ pub fn check_own_share(consensus: &Consensus) {
     consensus.signer().handle_lost_share(consensus.id(), is_lost.then_some(holders.number));
 }
 
-/// Erases this master's CA key shares that are older than the sharing in effect. A failure is only
-/// logged, so that a later call can retry.
+/// Erases this master's CA key shares that a later redistribution of the key has replaced. A
+/// failure is only logged, so that a later call can retry.
 pub async fn erase_old_shares(consensus: &Consensus) {
     let Ok(custody) = custody(consensus) else { return };
     let shares = Arc::clone(consensus.signer().shares());
@@ -661,6 +689,8 @@ mod tests {
     fn resharing_is_needed_for_a_removed_holder_or_a_reachable_new_voter() {
         let shares = [1, 2].map(|id| (MasterId(id), PublicKey([0; 32]))).to_vec();
         let current = Holders { number: 1, threshold: 2, shares };
+
+        // Each case lists the desired holders, the reachable masters, and whether to reshare.
         for (desired, reachable, expected) in [
             (&[1, 2][..], &[1, 2][..], false),
             (&[1, 2], &[1], false),
@@ -734,7 +764,7 @@ mod tests {
     fn storing_a_share_late_does_not_erase_a_newer_one() {
         let shares = Keyring::of_shares(None);
         for number in [1, 2, 4, 3] {
-            store_share(&shares, 1, number, &Zeroizing::new([7; 32])).expect("kept");
+            store_share(&shares, 1, number, &Zeroizing::new([7; 32])).expect("the share is stored");
         }
         assert_eq!(
             [1, 2, 4].map(|number| shares.find_by_epoch(number).is_some()),

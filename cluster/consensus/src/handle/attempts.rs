@@ -54,7 +54,7 @@ impl ProposalAttempts<'_> {
             }
 
             // Make one attempt, either locally or by forwarding to the leader.
-            let outcome = match leadership.leader {
+            let attempt_result = match leadership.leader {
                 Some(_) if leadership.is_self => {
                     self.consensus.propose_as_leader(proposal.clone(), self.lane, remaining).await
                 }
@@ -64,7 +64,7 @@ impl ProposalAttempts<'_> {
                 None => Err(ProposeRefusal::NotLeader(None)),
             };
 
-            match outcome {
+            match attempt_result {
                 Ok(proposed) => return Ok(proposed),
                 Err(ProposeRefusal::Busy) if maybe_in_log => return Err(ProposeError::Unknown),
                 Err(ProposeRefusal::Busy) => return Err(ProposeError::Busy),
@@ -77,6 +77,8 @@ impl ProposalAttempts<'_> {
                         ProposeError::NoDiskSpace(disk)
                     });
                 }
+
+                // The leader is out of disk space. Give it time to transfer leadership.
                 Err(ProposeRefusal::NoRoom(_)) => tokio::time::sleep(LEADER_POLL * 5).await,
                 Err(ProposeRefusal::Unknown) => maybe_in_log = true,
                 Err(ProposeRefusal::NoQuorum | ProposeRefusal::NotLeader(_)) => {}
@@ -118,6 +120,8 @@ impl ProposalAttempts<'_> {
         remaining: Duration,
     ) -> Result<Proposed, ProposeRefusal> {
         let inner = &self.consensus.0;
+
+        // Proposals travel in one of two lanes: control commands, or bulk data such as job returns.
         let bulk = self.lane == Lane::Bulk;
 
         // Only a limited number of bulk proposals may be on their way to the leader at a time.

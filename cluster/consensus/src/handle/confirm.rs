@@ -154,8 +154,8 @@ impl Consensus {
     /// Confirms with a majority that this master is still the leader, and returns its read index.
     /// Serves [`Request::ReadIndex`].
     ///
-    /// Returns `None` if this master is not the leader, or if no majority confirms within the
-    /// lease.
+    /// Returns `None` if this master is not the leader, or if no majority confirms within two
+    /// election timeouts.
     pub async fn read_index_as_leader(&self) -> Option<LogIndex> {
         tokio::time::timeout(self.lease(), self.0.group.read_index()).await.ok()?.ok()
     }

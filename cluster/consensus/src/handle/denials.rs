@@ -20,8 +20,8 @@ const DENIALS_BURST: u32 = 20;
 /// 1,440 entries a day.
 const DENIAL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum number of operators whose denied requests are rate-limited separately. It equals the
-/// maximum number of tokens.
+/// The maximum number of operators for whom audit log entries about denied requests are
+/// rate-limited separately. It equals the maximum number of API tokens.
 const OPERATORS_MAX: usize = 1024;
 
 /// The number of refused attempts to join the cluster that a master writes to the audit log in a
@@ -99,7 +99,8 @@ impl Consensus {
             return;
         }
 
-        // Joins and rejoins have separate rate limits.
+        // Joins (by strangers) and rejoins (by known masters) have separate rate limits. `take`
+        // uses up one record of the allowance, and returns `false` if none is left.
         let now = self.0.clock.monotonic();
         let (who, action, within_limit) = {
             let mut denials = self.0.denials.lock();
@@ -117,6 +118,9 @@ impl Consensus {
             let name = truncate_audit_text(name);
             let reason = truncate_audit_text(&failure.message);
             tracing::warn!(who, name, reason, "refused a machine that wants to be a master");
+
+            // The audit entry needs an actor, so name the refused machine and give it the lowest
+            // role.
             let actor = Actor { name: who, role: Role::Viewer, token: None };
             self.audit_refusal(actor, action.to_owned(), name, reason).await;
         }

@@ -7,12 +7,13 @@ use crate::space::{DiskSpace, SpaceLevel, limiting_disk, worst_accepted_level};
 use saltern_store::command::Command;
 use std::time::Duration;
 
-/// The time for which the cluster's disk space level is cached. This loses little, since each disk
-/// is measured only once a second, and peers' results arrive slightly less often.
+/// The time for which the leader caches how short of disk space the cluster is. A fresher value
+/// would gain little, since each master measures its disk only once a second.
 const LEVEL_CACHE_TTL: Duration = Duration::from_millis(100);
 
-/// The cached space level of the disk that limits proposals, with the monotonic time at which it
-/// was computed.
+/// The cached space level of the disk that decides whether proposals are accepted, with the
+/// monotonic time at which it was computed. That disk is the leader's, or a fuller one that any
+/// majority depends on.
 #[derive(Debug, Default)]
 pub(super) struct CachedSpaceLevel(Option<(SpaceLevel, Duration)>);
 
@@ -37,7 +38,8 @@ impl Consensus {
         Err(ProposeRefusal::NoRoom(Box::new(disk)))
     }
 
-    /// Returns the space level of the disk that limits proposals, from the cache if that is recent.
+    /// Returns how short of disk space the leader or the best majority of the voters is, whichever
+    /// is worse. Uses a cached value if that is recent.
     fn limiting_level(&self) -> SpaceLevel {
         let now = self.0.clock.monotonic();
         let mut cached = self.0.limiting_space_level.lock();

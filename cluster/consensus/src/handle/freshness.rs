@@ -19,7 +19,8 @@ use parking_lot::MutexGuard;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The state for deciding whether this master's tables are fresh. All times are monotonic.
+/// The state for deciding whether this master's tables are fresh, which means that they were
+/// recently known to be up to date. All times are monotonic.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FreshnessTracker {
     /// The time at which the newest successful ReadIndex was requested, or zero if there was none.
@@ -64,9 +65,9 @@ impl FreshnessTracker {
         self.up_to_date_at = self.up_to_date_at.max(requested_at);
     }
 
-    /// Returns whether the period of leader contact that began at `since` needs no further
-    /// ReadIndex. That is so if one was requested since then, or if `since` is zero because there
-    /// has never been contact.
+    /// Returns whether a ReadIndex has confirmed this master's tables since its contact with a
+    /// leader resumed at the monotonic time `since`. Also returns `true` if `since` is zero, which
+    /// means that there has never been contact.
     pub(super) fn is_confirmed(&self, since: Duration) -> bool {
         since.is_zero() || self.confirmed_at >= since
     }
@@ -85,8 +86,8 @@ impl FreshnessTracker {
     ) -> Duration {
         let (is_trusted, up_to_date_at) = match evidence {
             FreshnessEvidence::Leader { settled, acknowledged } => (settled, Some(acknowledged)),
-            FreshnessEvidence::Follower { since, caught_up_at: current } => {
-                (!since.is_zero() && self.is_confirmed(since), current)
+            FreshnessEvidence::Follower { since, caught_up_at } => {
+                (!since.is_zero() && self.is_confirmed(since), caught_up_at)
             }
         };
 
@@ -153,10 +154,10 @@ mod tests {
 
     #[test]
     fn contact_after_a_gap_counts_only_after_a_read_index() {
-        let mut contact = FreshnessTracker::new(at(0));
-        contact.handle_confirmed(at(100));
+        let mut tracker = FreshnessTracker::new(at(0));
+        tracker.handle_confirmed(at(100));
         assert_eq!(
-            contact.age(at(1_000), follower(90, 990), LEASE),
+            tracker.age(at(1_000), follower(90, 990), LEASE),
             at(10),
             "no gap since it was confirmed"
         );
@@ -164,20 +165,20 @@ mod tests {
         // The master was frozen for eight seconds, and now reads messages that the leader sent
         // earlier.
         assert_eq!(
-            contact.age(at(9_001), follower(9_000, 9_000), LEASE),
+            tracker.age(at(9_001), follower(9_000, 9_000), LEASE),
             at(9_001 - 990),
-            "as old as its last sound contact"
+            "the age counts from the last confirmed contact"
         );
 
-        contact.handle_confirmed(at(9_005));
-        assert_eq!(contact.age(at(9_010), follower(9_000, 9_009), LEASE), at(1));
+        tracker.handle_confirmed(at(9_005));
+        assert_eq!(tracker.age(at(9_010), follower(9_000, 9_009), LEASE), at(1));
     }
 
     #[test]
     fn a_master_that_just_started_is_not_fresh() {
-        let mut contact = FreshnessTracker::new(at(1_000));
+        let mut tracker = FreshnessTracker::new(at(1_000));
         assert_eq!(
-            contact.age(
+            tracker.age(
                 at(1_001),
                 FreshnessEvidence::Follower { since: at(0), caught_up_at: None },
                 LEASE
@@ -188,52 +189,52 @@ mod tests {
 
     #[test]
     fn a_follower_is_stale_even_after_a_short_gap() {
-        let mut contact = FreshnessTracker::new(at(0));
-        contact.handle_confirmed(at(10));
-        assert_eq!(contact.age(at(100), follower(100, 100), LEASE), LEASE);
+        let mut tracker = FreshnessTracker::new(at(0));
+        tracker.handle_confirmed(at(10));
+        assert_eq!(tracker.age(at(100), follower(100, 100), LEASE), LEASE);
     }
 
     #[test]
     fn a_follower_in_contact_that_applies_nothing_becomes_stale() {
-        let mut contact = FreshnessTracker::new(at(0));
-        contact.handle_confirmed(at(100));
+        let mut tracker = FreshnessTracker::new(at(0));
+        tracker.handle_confirmed(at(100));
         let not_caught_up = FreshnessEvidence::Follower { since: at(90), caught_up_at: None };
-        assert_eq!(contact.age(at(3_000), not_caught_up, LEASE), at(2_900));
+        assert_eq!(tracker.age(at(3_000), not_caught_up, LEASE), at(2_900));
         assert_eq!(
-            contact.age(at(9_000), follower(90, 200), LEASE),
+            tracker.age(at(9_000), follower(90, 200), LEASE),
             at(8_800),
             "it has applied what was committed at 200 ms"
         );
         assert_eq!(
-            contact.age(at(9_001), not_caught_up, LEASE),
+            tracker.age(at(9_001), not_caught_up, LEASE),
             at(8_801),
-            "and does not forget it"
+            "the last catch-up time is retained"
         );
     }
 
     #[test]
     fn a_leader_counts_its_own_acknowledgements() {
-        let mut contact = FreshnessTracker::new(at(0));
+        let mut tracker = FreshnessTracker::new(at(0));
         let leads = |acknowledged| FreshnessEvidence::Leader {
             settled: true,
             acknowledged: at(acknowledged),
         };
-        assert_eq!(contact.age(at(9_000), leads(8_980), LEASE), at(20));
+        assert_eq!(tracker.age(at(9_000), leads(8_980), LEASE), at(20));
         assert_eq!(
-            contact.age(at(9_100), follower(9_100, 9_100), LEASE),
+            tracker.age(at(9_100), follower(9_100, 9_100), LEASE),
             LEASE,
-            "it stepped down and heard a new one"
+            "a former leader is stale until it confirms the new leader"
         );
-        assert_eq!(contact.age(at(10_000), follower(9_100, 9_900), LEASE), at(10_000 - 8_980));
+        assert_eq!(tracker.age(at(10_000), follower(9_100, 9_900), LEASE), at(10_000 - 8_980));
     }
 
     #[test]
     fn a_new_leader_is_stale_until_it_applies_an_entry_of_its_term() {
-        let mut contact = FreshnessTracker::new(at(0));
-        contact.handle_confirmed(at(100));
-        assert_eq!(contact.age(at(200), follower(90, 190), LEASE), at(10));
+        let mut tracker = FreshnessTracker::new(at(0));
+        tracker.handle_confirmed(at(100));
+        assert_eq!(tracker.age(at(200), follower(90, 190), LEASE), at(10));
         let unsettled = FreshnessEvidence::Leader { settled: false, acknowledged: at(9_000) };
-        assert_eq!(contact.age(at(300), unsettled, LEASE), LEASE);
-        assert_eq!(contact.age(at(9_001), unsettled, LEASE), at(9_001 - 190));
+        assert_eq!(tracker.age(at(300), unsettled, LEASE), LEASE);
+        assert_eq!(tracker.age(at(9_001), unsettled, LEASE), at(9_001 - 190));
     }
 }

@@ -18,28 +18,32 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The maximum number of bulk entries (such as job returns) in flight at the leader. A control
-/// entry never queues behind more than these.
+/// The maximum number of bulk log entries (such as job returns) in flight at the leader. An urgent
+/// command, such as a key revocation, never queues behind more than these.
 const BULK_IN_FLIGHT_MAX: usize = 8;
 
-/// The maximum number of control entries in flight at the leader. More are refused as busy. This
-/// allows for a thousand writers on the leader and another thousand through the other masters.
+/// The maximum number of control entries (small, urgent commands such as key changes) in flight at
+/// the leader. More are refused as busy. This allows for a thousand writers on the leader and
+/// another thousand through the other masters.
 const CONTROL_IN_FLIGHT_MAX: usize = 2048;
 
-/// The maximum number of bulk proposals that wait for a slot at the leader. More are refused as
-/// busy.
+/// The maximum number of bulk proposals (such as job returns) that wait to be written at the
+/// leader. More are refused as busy.
 const BULK_WAITING_MAX: usize = 1024;
 
-/// The maximum number of bulk proposals that a follower forwards to the leader at a time. This is
-/// enough to keep a slow link busy. Bulk proposals have their own connection, but share the link's
-/// bandwidth with control proposals.
+/// The maximum number of bulk proposals (such as job returns) that a follower forwards to the
+/// leader at a time.
+///
+/// This is enough to keep a slow link busy. More would delay urgent commands, which use another
+/// connection but share the link's bandwidth.
 const BULK_FORWARDED_MAX: usize = 32;
 
 /// The time for which the result of a write stall check is cached. The check locks a mutex in the
 /// storage engine, so it is not done for every proposal.
 const STALL_CACHE_TTL: Duration = Duration::from_millis(100);
 
-/// The semaphores that limit how many control and bulk proposals are in progress.
+/// The semaphores that limit how many proposals are in progress, separately for urgent commands
+/// (control) and for minions' data (bulk).
 pub(super) struct Lanes {
     control: Semaphore,
     bulk: Semaphore,
@@ -63,8 +67,9 @@ impl Default for Lanes {
 }
 
 impl Consensus {
-    /// Acquires a slot for one proposal in `lane`. A control proposal never waits. A bulk proposal
-    /// waits for at most `timeout`.
+    /// Acquires a permit to write one proposal through the leader's queue `lane`. An urgent
+    /// (control) proposal never waits. A bulk proposal, such as job returns, waits for at most
+    /// `timeout`.
     ///
     /// Fails with `Busy` if the lane is full or the wait times out, and for a bulk proposal if the
     /// storage engine is stalling writes.
@@ -100,8 +105,8 @@ impl Consensus {
     /// Returns whether the storage engine is stalling writes to this master's log or tables until
     /// it has caught up. The result is cached briefly.
     ///
-    /// A stall can last indefinitely, so bulk proposals are refused during one. Control proposals
-    /// are small and are still accepted.
+    /// A stall can last indefinitely, so bulk proposals such as job returns are refused during one.
+    /// Urgent commands are small and are still accepted.
     fn is_stalled(&self) -> bool {
         let now = self.0.clock.monotonic();
         let mut cached = self.0.lanes.stalled.lock();
@@ -117,7 +122,8 @@ impl Consensus {
         }
     }
 
-    /// Returns the number of proposals in flight in each lane, as `(control, bulk)`.
+    /// Returns the numbers of proposals in flight at the leader as `(control, bulk)`: urgent
+    /// commands, and minions' data such as job returns.
     pub fn lane_usage(&self) -> (usize, usize) {
         let taken =
             |capacity: usize, lane: &Semaphore| capacity.saturating_sub(lane.available_permits());

@@ -28,8 +28,8 @@ pub(super) struct Membership {
     /// Whether the newest master list marks this master as draining. Cached because it is read too
     /// often to decode the list each time.
     draining: AtomicBool,
-    /// The epoch of the current state secret plus one, or 0 if this master does not hold that
-    /// secret.
+    /// The epoch (sequence number) of the masters' current shared secret plus one, or 0 if this
+    /// master does not hold that secret.
     secret: AtomicU64,
 }
 
@@ -109,14 +109,14 @@ impl Consensus {
         self.0.membership.draining.store(draining, Ordering::Relaxed);
     }
 
-    /// Records the epoch of the current state secret if this master holds that secret, or `None` if
-    /// it does not.
+    /// Records the epoch (sequence number) of the current state secret, the encryption key that the
+    /// masters share. `held` is `None` if this master does not hold that secret.
     pub fn set_secret_epoch(&self, held: Option<u64>) {
         self.0.membership.secret.store(held.map_or(0, |epoch| epoch + 1), Ordering::Relaxed);
     }
 
-    /// Returns the epoch of the current state secret, or `None` if this master does not hold that
-    /// secret.
+    /// Returns the epoch (sequence number) of the current state secret, the encryption key that the
+    /// masters share. Returns `None` if this master does not hold that secret.
     pub fn own_secret_epoch(&self) -> Option<u64> {
         self.0.membership.secret.load(Ordering::Relaxed).checked_sub(1)
     }
@@ -133,13 +133,13 @@ impl Consensus {
         self.0.membership.draining.load(Ordering::Relaxed)
     }
 
-    /// Returns the epoch of the state secret that `master` reported in its latest probe response,
-    /// if any.
+    /// Returns the epoch (sequence number) of the masters' shared state secret that `master` last
+    /// reported holding, if any.
     pub fn secret_epoch_of(&self, master: MasterId) -> Option<u64> {
         self.0.probes.lock().get(&master)?.secret
     }
 
-    /// Returns the other masters that responded to their latest probe.
+    /// Returns the other masters that responded to their latest probe (a periodic status request).
     pub fn responding_peers(&self) -> BTreeSet<MasterId> {
         let probes = self.0.probes.lock();
         probes.iter().filter(|(_, probed)| probed.reachable).map(|(id, _)| *id).collect()

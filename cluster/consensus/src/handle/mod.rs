@@ -69,8 +69,8 @@ use tokio::sync::{Notify, broadcast, watch};
 /// unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of times that a new leader polls for the other masters' clocks before it
-/// timestamps its first entry. This adds up to two seconds.
+/// The maximum number of times that a new leader checks whether a majority has reported its wall
+/// clocks, before it timestamps its first entry anyway. The waits in between total two seconds.
 const CLOCK_SETTLE_POLLS: usize = 100;
 
 /// The polling interval while waiting for a leader, or for the other masters' clocks.
@@ -145,10 +145,11 @@ struct Inner {
 pub struct Consensus(Arc<Inner>);
 
 impl Consensus {
-    /// Creates the handle for master `id` on top of its running Raft node `group`.
+    /// Creates the consensus handle for master `id` on top of its running Raft node `group`. `mesh`
+    /// holds the connections to the other masters.
     ///
     /// `shares` holds this master's shares of the CA's key. `level` is the highest feature level
-    /// that this build supports.
+    /// (the numbered set of features that masters must agree on) that this build supports.
     pub fn new(
         id: MasterId,
         shares: Arc<Keyring>,
@@ -160,6 +161,9 @@ impl Consensus {
     ) -> Self {
         let started = clock.monotonic();
         let rejections = RejectionLog::new(Arc::clone(&clock));
+
+        // The stamper supplies the timestamps of log entries, starting from the replicated state's
+        // time.
         let stamper = Stamper::new(group.machine().tables().time(), started);
         Self(Arc::new(Inner {
             id,
@@ -191,7 +195,8 @@ impl Consensus {
         self.0.id
     }
 
-    /// Returns the highest feature level that this master's build supports.
+    /// Returns the highest feature level (the version of the cluster's shared features) that this
+    /// master's build supports.
     pub fn level(&self) -> u32 {
         self.0.level
     }
@@ -260,8 +265,8 @@ impl Consensus {
             });
         }
 
-        // Count the proposal as in progress, and give a control command a request id so that
-        // retries are applied only once.
+        // Count the proposal as in progress. Proposals travel in one of two lanes, control or bulk.
+        // Give a control command a request id, so that retries are applied only once.
         let _in_progress = self.0.membership.track_proposal();
         let request = match (lane, id) {
             (_, Some(id)) => Some(id),
@@ -274,6 +279,7 @@ impl Consensus {
             (Lane::Bulk, None) => None,
         };
 
+        // The leader fills in the timestamp when it writes the entry.
         let proposal =
             Proposal { request, by: self.0.id, stamp: LogicalTime::ZERO, command, actor };
 
@@ -328,7 +334,8 @@ impl Consensus {
             });
         }
 
-        // Wait for a slot in the proposal's lane. The quorum may be lost during that wait.
+        // Wait for a slot in the proposal's lane. Control commands and bulk data have separate
+        // lanes, so that neither blocks the other. The quorum may be lost during that wait.
         self.require_disk_space(&proposal.command)?;
         let deadline = self.0.clock.monotonic() + timeout.min(PROPOSE_TIMEOUT);
         let _permit = self.acquire_lane_slot(lane, timeout).await?;
@@ -364,7 +371,7 @@ impl Consensus {
     }
 
     /// Returns whether this master is the leader and a majority has acknowledged it within the
-    /// lease.
+    /// lease, which lasts two election timeouts.
     fn leads_with_quorum(&self, leading: LeaderSummary) -> bool {
         leading.is_self && leading.quorum_age.is_some_and(|age| age < self.lease())
     }
@@ -423,15 +430,17 @@ impl Consensus {
     }
 
     /// Returns this master's view of the quorum: the leader and term, whether it is in contact with
-    /// a majority, and whether its tables are fresh.
+    /// a majority, and whether its copy of the replicated state (its tables) is fresh.
+    ///
+    /// Both contact and freshness count only if their latest evidence is younger than the lease.
     pub fn quorum(&self) -> Quorum {
         let leading = self.0.group.leading();
 
         // Read the time at which this master was last caught up before reading when the current
         // period of contact began. In the other order, a gap in contact between the two reads
         // would go unnoticed.
-        let current = self.0.group.up_to_date_at();
-        let heard = self.0.group.leader_contact_times();
+        let caught_up_at = self.0.group.up_to_date_at();
+        let contact_times = self.0.group.leader_contact_times();
         let now = self.0.clock.monotonic();
         let since_contact = self.quorum_age(leading);
         let contact = since_contact < self.lease();
@@ -443,7 +452,7 @@ impl Consensus {
                 acknowledged: now.saturating_sub(since_contact),
             }
         } else {
-            FreshnessEvidence::Follower { since: heard.since, caught_up_at: current }
+            FreshnessEvidence::Follower { since: contact_times.since, caught_up_at }
         };
 
         let age = self.freshness().age(now, evidence, self.lease());
@@ -459,8 +468,10 @@ impl Consensus {
     }
 
     /// Returns the time since this master's last contact with a majority, or since its start if
-    /// there was none. A follower that has never received a message from a leader reports at least
-    /// the lease, so it does not count as in contact.
+    /// there was none.
+    ///
+    /// For a follower that has never received a message from a leader, the result is at least the
+    /// lease (the time for which contact stays valid), so it does not count as in contact.
     fn quorum_age(&self, leading: LeaderSummary) -> Duration {
         let now = self.0.clock.monotonic();
         let since_start = now.saturating_sub(self.0.started);
@@ -485,7 +496,8 @@ impl Consensus {
         let raft = self.0.group.leader_state();
         let probes = self.0.probes.lock().clone();
 
-        // This master describes itself. A peer is described from its latest probe.
+        // This master describes itself. A peer is described from its latest probe, the periodic
+        // request by which masters check on each other.
         let describe_member = |id: &MasterId, voter: bool| {
             if *id == self.0.id {
                 return RaftMember {
@@ -501,6 +513,9 @@ impl Consensus {
             }
 
             let probed = probes.get(id).cloned().unwrap_or_default();
+
+            // Only the leader knows how far a peer's log matches its own. Other masters fall back
+            // on the index that the peer reported as applied.
             let matched = raft.matched.get(id).copied().flatten();
             RaftMember {
                 id: *id,
@@ -554,9 +569,9 @@ impl Consensus {
         self.0.stamper.lock().mark_synchronized();
     }
 
-    /// Returns whether this master and the peers that responded to their latest probe form a
-    /// majority. Returns `false` while no voters are known, so that a joining master waits for the
-    /// leader's time.
+    /// Returns whether this master and the peers that responded to their latest probe (a periodic
+    /// status request) form a majority. Returns `false` while no voters are known, so that a
+    /// joining master takes the cluster time from the leader instead of from its own clock.
     fn has_probed_majority(&self) -> bool {
         let voters = self.0.group.leader_state().voters.len();
         let probes = self.0.probes.lock();
@@ -564,8 +579,8 @@ impl Consensus {
         voters > 0 && 1 + reachable > voters / 2
     }
 
-    /// Records the result of probing `peer`, and updates logical time, quarantine notices and
-    /// latencies from it. The background task that probes the peers calls this.
+    /// Records the result of a probe (a periodic status request) to `peer`. Uses it to update the
+    /// cluster's logical time, the peer's quarantine status and the measured latencies.
     pub fn handle_probe(&self, peer: MasterId, probed: ProbeResult) {
         if let Some(time) = probed.time {
             self.0.stamper.lock().handle_leader(time, self.0.clock.monotonic());
@@ -586,13 +601,14 @@ impl Consensus {
         }
     }
 
-    /// Returns a future that completes when any peer fails to respond to a probe after this call.
+    /// Returns a future that completes when any peer fails to respond to a probe (a periodic status
+    /// request) after this call.
     pub fn missed_probe(&self) -> impl Future<Output = ()> + '_ {
         self.0.missed_probe.notified()
     }
 
-    /// Discards the probe results and latencies of all peers not in `masters`, so that the clocks
-    /// of removed masters no longer affect logical time.
+    /// Discards the stored status and latencies of all peers not in `masters`, so that the clocks
+    /// of removed masters no longer affect the cluster's logical time.
     pub fn retain_probes(&self, masters: &BTreeSet<MasterId>) {
         self.latencies().retain(masters);
         self.0.probes.lock().retain(|id, _| masters.contains(id));

@@ -37,13 +37,17 @@ pub struct ProposeRequest {
 }
 
 impl ProposeRequest {
-    /// Creates a request for the control lane.
+    /// Creates a request for a small, urgent command, which never waits behind bulk data such as
+    /// job returns.
     pub fn control(command: Command) -> Self {
         Self { command, lane: Lane::Control, id: None, actor: None, timeout: None }
     }
 
-    /// Creates a request for the bulk lane. The command must be harmless to apply twice, because
-    /// its retries carry no request id unless the caller sets one.
+    /// Creates a request for high-volume data such as job returns, which has a lower priority than
+    /// other commands.
+    ///
+    /// The command must be harmless to apply twice, because its retries carry no request id unless
+    /// the caller sets one.
     pub fn bulk(command: Command) -> Self {
         Self { command, lane: Lane::Bulk, id: None, actor: None, timeout: None }
     }

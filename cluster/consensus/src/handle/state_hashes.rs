@@ -20,21 +20,22 @@ impl Consensus {
             .collect()
     }
 
-    /// Returns the state hashes reported by each peer that responded to its latest probe.
+    /// Returns the hashes of the replicated tables that each reachable peer last reported, for
+    /// detecting diverged replicas.
     pub(crate) fn peer_state_hashes(&self) -> BTreeMap<MasterId, Vec<HashSample>> {
         let probes = self.0.probes.lock();
         let responding = probes.iter().filter(|(_, probed)| probed.reachable);
         responding.map(|(master, probed)| (*master, probed.checks.clone())).collect()
     }
 
-    /// Records that the masters' state hashes differ at log entry `index`, and that no majority
-    /// shows which is right.
+    /// Records that the hashes of the masters' tables differ at log entry `index`, and that no
+    /// majority shows which is right.
     pub(crate) fn record_hash_split(&self, index: u64) {
         self.0.split.store(index, Ordering::Relaxed);
     }
 
-    /// Returns the newest log index at which the masters' state hashes differed without a majority
-    /// for either side, or 0 if that has not happened.
+    /// Returns the newest log index at which the hashes of the masters' tables differed without a
+    /// majority for either side, or 0 if that has not happened.
     pub fn hash_split_index(&self) -> u64 {
         self.0.split.load(Ordering::Relaxed)
     }

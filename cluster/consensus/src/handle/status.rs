@@ -10,10 +10,10 @@ use saltern_wire::{LogicalTime, MasterId};
 /// A master's view of its contact with a majority of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
-    /// Whether this master had contact with a majority within the lease, and is known to have
-    /// caught up since that contact began.
+    /// Whether this master had contact with a majority within the lease (two election timeouts),
+    /// and is known to have caught up with the log since that contact began.
     pub fresh: bool,
-    /// Whether this master had contact with a majority within the lease.
+    /// Whether this master had contact with a majority within the lease (two election timeouts).
     pub contact: bool,
     /// The time for which the tables may have been out of date, in milliseconds, or `None` if they
     /// are fresh. Counted from the master's start if it never had contact.
@@ -86,6 +86,7 @@ pub struct ProbeResult {
     pub latencies: Vec<Latency>,
     /// The Raft timing profile that the peer runs with.
     pub profile: Option<Profile>,
-    /// The epoch of the current state secret, if the peer holds that secret.
+    /// The epoch (sequence number) of the current state secret, the key that the masters share, if
+    /// the peer holds that secret.
     pub secret: Option<u64>,
 }

@@ -34,7 +34,7 @@ pub struct Caller {
     slot: tokio::sync::Mutex<ConnectionSlot>,
 }
 
-/// A caller's current connection, or the attempt in progress to open one.
+/// The current connection to another master, or the attempt in progress to open one.
 ///
 /// The attempt continues even when no request waits for it. On a slow link, connecting takes longer
 /// than a heartbeat's timeout, so it would never finish if each heartbeat restarted it.
@@ -99,6 +99,8 @@ impl Caller {
             .register(number)
             .ok_or_else(|| self.unreachable("the connection was just closed"))?;
         let responses_before = connection.responses_received.load(Ordering::Relaxed);
+
+        // A full send queue means that the peer is not reading.
         if connection.outgoing.try_send(body.into()).is_err() {
             connection.unregister(number);
             return Err(self.unreachable("the connection does not drain"));
@@ -152,6 +154,8 @@ impl Caller {
 
         let dialled = dialling.await;
         slot.dialling = None;
+
+        // The outer error is that of the task, and the inner one that of connecting.
         let link = dialled.unwrap_or_else(|error| {
             Err(self.unreachable(&format!("dialling ended early: {error}")))
         })?;
@@ -203,8 +207,8 @@ impl Connection {
         self.waiting.lock().replies.remove(&number);
     }
 
-    /// Passes `reply` to the caller that waits for it, if any, and resets the connection's silent
-    /// time.
+    /// Passes `reply` to the caller that waits for it, if any, and resets the timer after which an
+    /// unresponsive connection is dropped.
     fn deliver(&self, reply: Numbered<Response>) {
         self.responses_received.fetch_add(1, Ordering::Relaxed);
         self.silent_ms.store(0, Ordering::Relaxed);

@@ -75,7 +75,8 @@ pub struct Inventory {
     pub held: BTreeSet<ObjectId>,
     /// The problem that prevents the repository from storing more revisions, if any.
     pub trouble: Option<String>,
-    /// The problems that prevent the master from following its source directories and git remotes.
+    /// The problems that prevent the master from importing changes from its configured local
+    /// directories and git remotes.
     pub problems: Vec<String>,
     /// A digest of the git remotes in the master's configuration, if it has any.
     pub remotes: Option<ObjectId>,

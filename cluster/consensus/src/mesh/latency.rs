@@ -8,15 +8,16 @@ use saltern_wire::profile::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The number of recent probes from which a link's latency is computed, about four minutes' worth.
-/// This is enough for a meaningful 99th percentile, and few enough to notice a change.
+/// The number of recent probes (periodic status requests) from which the latency to another master
+/// is computed, about four minutes' worth. This is enough for a meaningful 99th percentile, and few
+/// enough to notice a change.
 const SAMPLES_MAX: usize = 256;
 
-/// The minimum number of probes for a latency measurement to be trusted. The first probes after a
-/// start are often slow for reasons unrelated to the network.
+/// The minimum number of round-trip samples for a latency between masters to be trusted. The first
+/// samples after a start are often slow for reasons unrelated to the network.
 pub const SAMPLES_MIN: u32 = 20;
 
-/// The number of probes below which a link between two masters counts as newly opened.
+/// The number of round-trip samples below which a link between two masters counts as newly opened.
 const SAMPLES_NEW: usize = 5;
 
 /// One master's latency measurement of its link to another master.
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(
             p99_after(&[0, 668_000, 100, 100]),
             668_000,
-            "of three, it is not known which one is the hiccup"
+            "three samples are too few to discard an outlier"
         );
         assert_eq!(p99_after(&[100; 20]), 100);
         assert_eq!(p99_after(&[700_000]), 668_000);
@@ -228,7 +229,7 @@ mod tests {
         latencies.handle_round_trip(FAR, None);
         assert!(
             !latencies.own()[0].reachable && latencies.own()[0].round_trip.p50_us == 7,
-            "silent now, as far as before"
+            "an unreachable peer keeps its last latency"
         );
     }
 

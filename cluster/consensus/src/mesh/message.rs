@@ -28,10 +28,11 @@ pub enum Channel {
     Control = 2,
     /// Raft snapshots, and git packs of files or pillar.
     Snapshot = 3,
-    /// Proposals of the control lane, minion presence updates, and probes.
+    /// Urgent proposals, reports of which minions are connected, and periodic status requests
+    /// (probes).
     Work = 4,
-    /// Proposals of the bulk lane, such as job returns. Their own connection keeps them from
-    /// delaying urgent commands such as a key revocation.
+    /// Bulk proposals, such as job returns. Their own connection keeps them from delaying urgent
+    /// commands such as a key revocation.
     Bulk = 5,
 }
 
@@ -90,7 +91,8 @@ pub enum Request {
     Propose {
         /// The proposal. The leader replaces its timestamp.
         proposal: Box<Proposal>,
-        /// Whether the proposal uses the bulk lane, and so may wait behind control proposals.
+        /// Whether the proposal carries bulk data such as job returns, and so may wait behind
+        /// urgent commands.
         bulk: bool,
         /// The requester's timeout, in milliseconds.
         deadline_ms: u64,
@@ -107,8 +109,8 @@ pub enum Request {
     Quarantined(String),
     /// Requests that the sending master, which lost its data, may rejoin under a fresh id.
     Rejoin(Box<RejoinRequest>),
-    /// Checks whether the cluster relies on a master's data, because the leader has sent it entries
-    /// or it is past the joining stage.
+    /// Checks whether the cluster assumes that a master already has data. It does if the leader has
+    /// sent that master entries, or if the master has finished joining.
     ///
     /// A master with an empty data directory sends this before it takes part in Raft. The request
     /// is forwarded to the leader, and the response is [`Response::Known`].
@@ -121,17 +123,17 @@ pub enum Request {
         /// The new leader, or `None` to let the current leader choose.
         to: Option<MasterId>,
     },
-    /// Requests that the peer store a new state secret that is about to take effect. The leader
-    /// sends this, and the response is [`Response::Done`] once the secret is on disk. The peer
-    /// refuses any secret other than the one that the log has committed to.
+    /// Requests that the peer store a new state secret (the key that the masters share), which is
+    /// about to take effect. The leader sends this, and the response is [`Response::Done`] once the
+    /// secret is on disk. The peer refuses any secret other than the one announced in the log.
     KeepSecret {
         /// The sequence number of the secret.
         epoch: u64,
         /// The new state secret.
         secret: SecretBytes,
     },
-    /// Requests the current state secret, for a master that missed its distribution. The response
-    /// is [`Response::StateSecret`].
+    /// Requests the current state secret (the key that the masters share), for a master that missed
+    /// its distribution. The response is [`Response::StateSecret`].
     StateSecret,
     /// Starts the first round of a threshold signature with the CA's key. The response is
     /// [`Response::SignatureBegun`].
@@ -142,13 +144,13 @@ pub enum Request {
     /// Requests a current shareholder's commitment for a redistribution (sharing) of the CA's key
     /// that the leader is about to propose. The response is [`Response::DealerCommitment`].
     CommitToSharing {
-        /// The number of the current sharing, whose shares will be split.
+        /// The number of the current distribution of the CA's key, whose shares will be split.
         from: u64,
         /// The proposed new sharing.
         sharing: Sharing,
     },
-    /// Requests that the peer form its new share of the CA's key from the parts that the dealers
-    /// hand out. The leader sends this. The response is [`Response::ShareFormed`] or
+    /// Requests that the peer form its new share of the CA's key from the parts that current
+    /// shareholders hand out. The leader sends this. The response is [`Response::ShareFormed`] or
     /// [`Response::DealersFailed`].
     FormShare {
         /// The number of the sharing (the round of redistribution).
@@ -168,7 +170,7 @@ pub enum Request {
     /// Requests that the peer direct some of its connected minions to move to another master. The
     /// response is [`Response::Dispatched`].
     Dispatch {
-        /// The ordinals of the minions to move.
+        /// The ordinals (numeric ids) of the minions to move.
         minions: Vec<Ordinal>,
         /// The master to move to, or `None` to let each minion choose.
         to: Option<MasterId>,
@@ -216,8 +218,8 @@ impl RejoinRequest {
 /// other purpose.
 const REJOIN_CONTEXT: &str = "saltern rejoin";
 
-/// A join grant in a message between masters. Its `Debug` output omits the content, because the
-/// grant contains the state secret.
+/// The credentials that the cluster grants to a rejoining master. The `Debug` output omits them,
+/// because they contain the masters' shared secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Granted(pub Box<JoinGrant>);
@@ -308,15 +310,15 @@ pub enum Response {
         /// The epoch of the current state secret, if the master holds that secret.
         #[serde(default)]
         secret: Option<u64>,
-        /// The number of the current sharing of the CA's key, if the master has lost its share of
-        /// it.
+        /// The number of the current distribution of the CA's key, if the master has lost its share
+        /// from it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lost_share: Option<u64>,
         /// The cluster settings that the master's configuration file specifies.
         #[serde(default)]
         configured: saltern_wire::settings::ConfiguredSettings,
     },
-    /// The acknowledgement of a presence update.
+    /// The acknowledgement of a report about which minions are connected to the requester.
     Presence(crate::mesh::presence::PresenceAck),
     /// The outcome of a request to rejoin.
     Rejoined(Result<Granted, ApiError>),
@@ -335,15 +337,16 @@ pub enum Response {
     /// The public key of the responding master's new share of the CA's key. The share is on its
     /// disk.
     ShareFormed(PublicKey),
-    /// The dealers that sent the responding master no valid part, so that it could not form its
-    /// share of the CA's key.
+    /// The current shareholders (dealers) that sent the responding master no valid part, so that it
+    /// could not form its new share of the CA's key.
     DealersFailed(Vec<(MasterId, DealerFault)>),
     /// The responding master's commitment to the polynomial with which it will split its share of
     /// the CA's key.
     DealerCommitment(DealerCommitment),
     /// The responding master's contribution to the requester's new share of the CA's key.
     Part(SecretBytes),
-    /// The outcome of the request to move, for each minion's ordinal.
+    /// The outcome of asking minions to move to another master, for each minion's ordinal (numeric
+    /// id).
     Dispatched(Vec<(Ordinal, DispatchOutcome)>),
     /// The response to a request about git revisions of files or pillar.
     Files(crate::mesh::files::FilesReply),

@@ -39,9 +39,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The minimum timeout for connecting to another master. The TCP and TLS handshakes take two round
-/// trips of at most 250 ms each (the highest supported latency), plus CPU time. A longer timeout
-/// would noticeably delay reconnecting after a link is restored.
+/// The timeout for connecting to another master, unless the request that needs the connection has a
+/// longer timeout of its own.
+///
+/// The TCP and TLS handshakes take two round trips of at most 250 ms each (the highest supported
+/// latency), plus CPU time. A larger value would noticeably delay reconnecting after a link is
+/// restored.
 pub const DIAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The transport between masters. Production uses TLS over TCP, and the simulation uses simulated
@@ -93,8 +96,8 @@ pub enum MeshError {
     },
 }
 
-/// The Tokio runtimes on which the tasks of mesh connections run. Without these, a connection runs
-/// on the runtime of its first caller.
+/// The Tokio runtimes on which the connections between masters run. Without these, a connection
+/// runs on the runtime of its first caller.
 #[derive(Debug, Clone)]
 pub struct MeshRuntimes {
     /// The runtime for [`Channel::Control`] connections, which carry heartbeats and votes.

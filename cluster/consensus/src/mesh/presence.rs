@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct AttachedMinion {
     /// The minion's id.
     pub minion: MinionId,
-    /// The dense number that the minion was given when its key was accepted.
+    /// The minion's numeric id, which was assigned consecutively when its key was accepted.
     pub ordinal: Ordinal,
     /// The logical time at which the minion connected.
     pub since: LogicalTime,

@@ -25,8 +25,8 @@ const MEMBERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// others are disconnected and will retry.
 const REMOVAL_NOTICES_MAX: usize = 8;
 
-/// The longest time that a peer's request may wait for a free slot. It also applies to requests
-/// without a deadline.
+/// The longest time that a peer's request may wait while its connection already has the maximum
+/// number of requests in progress. It also applies to requests without a deadline.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why a connection or message from another master was refused.
@@ -102,7 +102,8 @@ async fn accept_loop(
         };
 
         match accepted {
-            // Serve a member until it disconnects or is removed from the cluster.
+            // Serve a member until it disconnects or is removed from the cluster. A former member
+            // is served too, if it may retry an interrupted rejoin.
             Ok((from, link)) if service.admits(from) || service.may_retry_rejoin(from) => {
                 let service = Arc::clone(&service);
                 let recheck = Arc::clone(&recheck);
@@ -268,6 +269,7 @@ async fn serve_requests(
         }
     };
 
+    // A second future reads requests and spawns a handler for each.
     let receive = async move {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         let handlers = TaskTracker::new();
@@ -290,6 +292,7 @@ async fn serve_requests(
                 }
             };
 
+            // Close the connection if the peer has been removed from the cluster meanwhile.
             if !service.admits(from) && !service.may_retry_rejoin(from) {
                 return;
             }
@@ -320,7 +323,7 @@ async fn serve_requests(
             // the latency of a heartbeat.
             let is_urgent = matches!(body, Request::Raft(_) | Request::Probe);
 
-            let handle = async move {
+            let handle_and_reply = async move {
                 let body: Response = service.handle_request(from, body).await;
                 let response = Numbered { number, deadline_ms: None, body };
                 let _ = replies.send(saltern_wire::encode(&response).into()).await;
@@ -328,8 +331,8 @@ async fn serve_requests(
             };
 
             match &work_runtime {
-                Some(runtime) if !is_urgent => handlers.spawn_on(handle, runtime),
-                Some(_) | None => handlers.spawn(handle),
+                Some(runtime) if !is_urgent => handlers.spawn_on(handle_and_reply, runtime),
+                Some(_) | None => handlers.spawn(handle_and_reply),
             };
         }
     };

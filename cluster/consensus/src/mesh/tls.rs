@@ -225,6 +225,7 @@ async fn accept_and_handshake(
                     let _ = accepted.send(link).await;
                 }
                 Ok(Err(cause)) => failures.record(from, &cause),
+                // The handshake timed out.
                 Err(_) => failures.record(from, "it said nothing"),
             }
         });

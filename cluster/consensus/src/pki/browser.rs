@@ -39,6 +39,7 @@ pub fn load_or_create_certificate(
     dir: &Path,
     hosts: &[String],
 ) -> Result<Arc<CertifiedKey>, PkiError> {
+    // This one PEM file holds the key and the certificates of the web UI.
     let path = dir.join(PAGE_FILE);
     let invalid = |cause: String| PkiError::Pem { what: path.display().to_string(), cause };
     let stored = disk.read(&path, PAGE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
@@ -105,24 +106,27 @@ mod tests {
     use super::*;
     use saltern_pubsub::disk::SystemDisk;
 
+    /// Checks that the web UI's certificate is generated only if its file is missing. An invalid
+    /// file is reported, and never replaced.
     #[test]
     fn the_browser_certificate_is_created_once_and_never_overwritten() {
         let home = tempfile::tempdir().expect("a directory");
         let hosts = ["m1.example.org".to_owned(), "127.0.0.1".to_owned()];
-        let created = load_or_create_certificate(&SystemDisk, home.path(), &hosts).expect("made");
+        let created = load_or_create_certificate(&SystemDisk, home.path(), &hosts)
+            .expect("a certificate is generated");
         let again = load_or_create_certificate(&SystemDisk, home.path(), &["other".to_owned()])
-            .expect("held");
-        assert_eq!(created.cert, again.cert, "a browser that was told to believe it still does");
+            .expect("the stored certificate is loaded");
+        assert_eq!(created.cert, again.cert, "the certificate must not change");
 
         let file = home.path().join(PAGE_FILE);
         let pem = std::fs::read_to_string(&file).expect("written");
 
         // Each kind of invalid file is reported by name and left unchanged.
-        let (key, chain) =
-            pem.split_at(pem.find("-----BEGIN CERTIFICATE").expect("behind the key"));
-        let other = generate_self_signed(&hosts).expect("made");
-        let (other_key, _) =
-            other.split_at(other.find("-----BEGIN CERTIFICATE").expect("behind the key"));
+        let (key, chain) = pem
+            .split_at(pem.find("-----BEGIN CERTIFICATE").expect("a certificate follows the key"));
+        let other = generate_self_signed(&hosts).expect("a certificate is generated");
+        let (other_key, _) = other
+            .split_at(other.find("-----BEGIN CERTIFICATE").expect("a certificate follows the key"));
         for (text, expected) in [
             ("", "no private key"),
             (key, "holds no certificate"),

@@ -64,7 +64,8 @@ pub struct Credentials {
     pub region: String,
     /// The label of the master's zone.
     pub zone: String,
-    /// The master's ed25519 key, used for minion sessions, TLS, and signing jobs and frames.
+    /// The master's ed25519 key, used for minion sessions, for TLS, and for signing jobs and other
+    /// messages to minions.
     pub identity: Arc<Identity>,
     /// The certificate that the master presents in sessions with minions.
     pub certificate: Signed<Certificate>,
@@ -81,7 +82,8 @@ pub struct Credentials {
     /// The state secret, which encrypts secret values in the tables, as of the time when these
     /// credentials were created or loaded. Use `ring` for the current secret.
     pub state_secret: Zeroizing<[u8; 32]>,
-    /// Every state secret that this master holds.
+    /// Every state secret (the key that encrypts secret values in the tables) that this master
+    /// holds, current or older.
     pub ring: Arc<Keyring>,
     /// This master's shares of the CA's key.
     pub shares: Arc<Keyring>,
@@ -201,6 +203,8 @@ impl Credentials {
                 .map_err(|error: PkiError| malformed(dir, name, error.to_string()))
         };
 
+        // Assemble the credentials. `ring` holds the versions of the state secret that all masters
+        // share, and `shares` holds this master's shares of the CA key.
         let keyring_error = |(path, cause)| CredentialsError::Malformed { path, cause };
         let mut credentials = Self {
             cluster: file.cluster,
@@ -326,8 +330,8 @@ impl Credentials {
         stored
     }
 
-    /// Makes both keyrings save to the directory `dir` any state secrets and CA key shares that
-    /// this master receives from now on.
+    /// Makes this master save any shared encryption secrets and CA key shares that it receives from
+    /// now on to the directory `dir`.
     pub fn persist_in(&self, disk: &Arc<dyn Disk>, dir: &Path) {
         self.ring.persist_in(Arc::clone(disk), dir);
         self.shares.persist_in(Arc::clone(disk), dir);
@@ -343,6 +347,7 @@ impl Credentials {
     ///
     /// Fails with the name of the inconsistent file and a description of the problem.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
+        // The master's own certificate (not X.509) and the master list must be signed by the CA.
         let own_key = self.identity.public_key();
         let certificate =
             self.certificate.verify(&self.ca).map_err(|error| (MASTER_FILE, error.to_string()))?;

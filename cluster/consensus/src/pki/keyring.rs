@@ -32,17 +32,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use zeroize::Zeroizing;
 
-/// The name of the file with all state secrets that this master holds.
+/// The name of the file with all state secrets (the keys that encrypt secret values in the tables)
+/// that this master holds.
 pub const RING_FILE: &str = "state.secrets";
 
 /// The name of the file with this master's shares of the CA's key.
 pub const SHARES_FILE: &str = "ca.shares";
 
-/// The encryption context and the known plaintext of the check value, which identifies the current
-/// state secret.
+/// The encryption context and the known plaintext of the check value. That value is stored
+/// encrypted in the tables, so that a master can test whether it holds the current shared secret.
 const CHECK: (&str, &[u8]) = ("state secret in force", b"it is this one");
 
-/// The name of the file with the current state secret.
+/// The name of the file with the current state secret, the key that encrypts secret values in the
+/// tables.
 const SECRET_FILE: &str = "state.secret";
 
 /// The maximum number of secrets in a keyring. This is enough for several years of rotations, plus
@@ -113,7 +115,8 @@ pub(super) fn make_check_with_payload(
     Sealer::new(*secret).seal(CHECK.0, &Zeroizing::new([CHECK.1, payload].concat()), draw(entropy))
 }
 
-/// Returns whether the check value `check` was made for the state secret `secret`.
+/// Returns whether `secret` decrypts `check`, the encrypted known text by which the tables identify
+/// the masters' current shared secret.
 pub fn secret_matches_check(secret: &[u8; 32], check: &[u8]) -> bool {
     Sealer::new(*secret).open(CHECK.0, check).is_ok()
 }
@@ -132,20 +135,21 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// Creates a keyring of state secrets that holds `secret` as epoch 0.
+    /// Creates a keyring of state secrets (the keys that encrypt secret values in the tables), with
+    /// `secret` as number 0.
     pub fn new(secret: &Zeroizing<[u8; 32]>) -> Arc<Self> {
         Self::from_entries(vec![KeyringEntry { epoch: 0, secret: secret.clone() }], RING_FILE)
     }
 
-    /// Creates a keyring of CA key shares. It holds the `first` share under its sharing number, if
-    /// one is given.
+    /// Creates a keyring of CA key shares. If `first` is given, the keyring holds that share under
+    /// the number of the key distribution that it belongs to.
     pub fn of_shares(first: Option<(u64, &Share)>) -> Arc<Self> {
-        let kept = first.map(|(epoch, share)| KeyringEntry { epoch, secret: share.to_bytes() });
-        Self::from_entries(kept.into_iter().collect(), SHARES_FILE)
+        let entry = first.map(|(epoch, share)| KeyringEntry { epoch, secret: share.to_bytes() });
+        Self::from_entries(entry.into_iter().collect(), SHARES_FILE)
     }
 
-    fn from_entries(kept: Vec<KeyringEntry>, file: &'static str) -> Arc<Self> {
-        Arc::new(Self { entries: Mutex::new(kept), file, storage: OnceLock::new() })
+    fn from_entries(entries: Vec<KeyringEntry>, file: &'static str) -> Arc<Self> {
+        Arc::new(Self { entries: Mutex::new(entries), file, storage: OnceLock::new() })
     }
 
     /// Loads the keyring of state secrets from the data directory `dir`. Adds `secret`, the one
@@ -199,8 +203,8 @@ impl Keyring {
         self.find_by_check(&ca.secret_check)
     }
 
-    /// Returns the state secret for which the check value `check` was made, or `None` if this
-    /// master does not hold it.
+    /// Returns the secret that decrypts `check`, an encrypted known text that identifies one state
+    /// secret. Returns `None` if this master does not hold that secret.
     pub fn find_by_check(&self, check: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
         self.entries
             .lock()
@@ -362,17 +366,17 @@ mod tests {
         let ring = Keyring::of_shares(Some((1, &first)));
         ring.store(&*disk, dir.path()).expect("written");
         ring.persist_in(Arc::clone(&disk), dir.path());
-        ring.add(2, &second.to_bytes()).expect("kept");
+        ring.add(2, &second.to_bytes()).expect("the secret is stored");
         let on_disk =
             |number| Keyring::load_shares(&*disk, dir.path()).expect("read").find_by_epoch(number);
         assert_eq!((on_disk(1), on_disk(2)), (Some(first.to_bytes()), Some(second.to_bytes())));
 
-        ring.retain(&|number| number >= 2).expect("forgotten");
+        ring.retain(&|number| number >= 2).expect("the old share is erased");
         assert_eq!(
             (on_disk(1), on_disk(2), ring.find_by_epoch(1)),
             (None, Some(second.to_bytes()), None)
         );
-        let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("there");
+        let text = std::fs::read_to_string(dir.path().join(SHARES_FILE)).expect("the file exists");
         assert!(!text.contains(&hex::encode(first.to_bytes().as_slice())), "{text}");
 
         Keyring::of_shares(None).store(&*disk, dir.path()).expect("a fresh master holds none");
@@ -386,10 +390,10 @@ mod tests {
         assert_eq!(
             ring.current_secret(&ca_with_secret(2)),
             None,
-            "a master that missed the rotation knows that it did"
+            "a master that missed the rotation has no current secret"
         );
 
-        ring.add(1, &secret(2)).expect("kept");
+        ring.add(1, &secret(2)).expect("the secret is stored");
         ring.add(1, &secret(2)).expect("again");
         assert_eq!(
             (ring.current_secret(&ca_with_secret(2)), ring.current_secret(&ca_with_secret(1))),
@@ -402,7 +406,8 @@ mod tests {
     fn replaced_candidates_never_evict_the_current_secret() {
         let ring = Keyring::new(&secret(1));
         for byte in 2..100 {
-            ring.add_replacing(1, &secret(byte), ring.find_by_epoch(1).as_ref()).expect("kept");
+            ring.add_replacing(1, &secret(byte), ring.find_by_epoch(1).as_ref())
+                .expect("the secret is stored");
         }
         assert_eq!(ring.current_secret(&ca_with_secret(1)), Some(secret(1)));
         assert_eq!(
@@ -422,14 +427,14 @@ mod tests {
         .expect("written");
         let ring = Keyring::new(&secret(1));
         ring.persist_in(Arc::clone(&disk), dir.path());
-        ring.add(1, &secret(2)).expect("kept");
+        ring.add(1, &secret(2)).expect("the secret is stored");
 
         // Simulate a crash at this point, where `state.secret` still holds the old secret.
         let reloaded = Keyring::load(&secret(1), &*disk, dir.path()).expect("read");
         assert_eq!(reloaded.current_secret(&ca_with_secret(2)), Some(secret(2)));
 
         reloaded.persist_in(Arc::clone(&disk), dir.path());
-        reloaded.save_current_secret(&secret(2)).expect("noted");
+        reloaded.save_current_secret(&secret(2)).expect("the current secret is saved");
 
         // Simulate a crash at this point, where the old secret is only in `state.secrets`.
         let reloaded = Keyring::load(&secret(2), &*disk, dir.path()).expect("read");

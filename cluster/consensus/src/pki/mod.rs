@@ -99,7 +99,8 @@ impl Authority {
         self.key.public_key()
     }
 
-    /// Issues the certificate that a master presents in its sessions with minions.
+    /// Issues the certificate that a master presents in its sessions with minions. `generation` is
+    /// that of the master list, which rises when a cluster is restored or recovered.
     pub fn certify(
         &self,
         master: MasterId,

@@ -28,7 +28,8 @@ use zeroize::Zeroizing;
 /// The context string under which the values of secrets are encrypted.
 const CONTEXT: &str = "secret";
 
-/// Data keys, indexed by their id, which is the public key of the pair that they were derived from.
+/// The keys that encrypt operators' secret values, indexed by their id. A key's id is the public
+/// half of the key pair from which it was derived.
 type DataKeyMap = BTreeMap<[u8; 32], Zeroizing<[u8; 32]>>;
 
 /// The reason why a master cannot read the value of a secret.
@@ -37,8 +38,8 @@ pub enum SecretError {
     /// The tables cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// This master does not have the current state secret yet. It will receive the secret, and
-    /// other masters may have it already.
+    /// This master does not have the current state secret (the key that the masters share) yet. It
+    /// will receive the secret, and other masters may have it already.
     #[error(
         "this master has not been given the newest state secret yet: try again, or ask another one"
     )]
@@ -54,8 +55,8 @@ pub enum SecretError {
     NotFound(String),
 }
 
-/// The keys that encrypt the values of `saltern secret`. These are the data key derived from the
-/// current state secret, and the earlier data keys that are still in use.
+/// The encryption keys (data keys) for the values of `saltern secret`: the one derived from the
+/// masters' current shared secret, and earlier ones that are still in use.
 pub struct DataKeys {
     /// The epoch of the current state secret.
     epoch: u64,
@@ -65,7 +66,8 @@ pub struct DataKeys {
 }
 
 impl DataKeys {
-    /// Derives the data keys from the current state secret in `ring` and its check value in
+    /// Loads the keys that encrypt operators' secret values. The current key is derived from the
+    /// state secret (the key that the masters share) in `ring`. Earlier keys are decrypted from
     /// `tables`.
     ///
     /// Fails with `NoStateSecret` if this master does not have the current state secret. Also fails
@@ -116,14 +118,16 @@ impl DataKeys {
         Ok(Zeroizing::new(String::from_utf8_lossy(&plain).into_owned()))
     }
 
-    /// Returns whether `secret` was encrypted with the data key of the current state secret.
+    /// Returns whether `secret` was encrypted with the current key, rather than with one from
+    /// before a rotation.
     pub fn is_current(&self, secret: &SealedSecret) -> bool {
         secret.value.key == self.current
     }
 
-    /// Returns the check value for rotating to the state secret `next`. The check value identifies
-    /// `next` in the replicated state, and carries the encrypted data keys that `secrets` still
-    /// use.
+    /// Returns the check value for rotating the masters' shared secret to `next`.
+    ///
+    /// A check value is a record in the tables that only this shared secret decrypts. It identifies
+    /// `next`, and carries the encryption keys (data keys) that `secrets` still use.
     ///
     /// The current data key is included even if it is unused, because a value encrypted with it may
     /// be about to be committed.
@@ -140,9 +144,11 @@ impl DataKeys {
     }
 }
 
-/// Returns the check value for the new state secret `next` during a restore or recovery. The data
-/// keys of `secrets` are derived from `root_key` and stored encrypted in the check value, so that
-/// the secrets stay readable.
+/// Keeps the operators' `secrets` readable after a restore or recovery, which replaces the masters'
+/// shared secret with `next`.
+///
+/// Derives their encryption keys from the CA's `root_key`. Returns these keys encrypted with
+/// `next`, as the check value that the caller stores in the tables.
 pub fn recover(
     root_key: &Share,
     secrets: &[SealedSecret],
@@ -164,7 +170,8 @@ pub fn read(tables: &Tables, ring: &Keyring, name: &str) -> Result<Zeroizing<Str
     DataKeys::load(tables, ring)?.open(&secret)
 }
 
-/// Returns the check value for the state secret `secret`, with `keys` as its encrypted payload.
+/// Encrypts `keys` with the masters' shared `secret`. The result is the check value, by which the
+/// tables identify that secret.
 fn make_check_with_keys(keys: &DataKeyMap, secret: &[u8; 32], entropy: &dyn Entropy) -> Vec<u8> {
     let payload = Zeroizing::new(
         keys.iter().flat_map(|(id, key)| [*id, **key]).flatten().collect::<Vec<u8>>(),

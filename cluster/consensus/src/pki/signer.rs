@@ -46,11 +46,11 @@ const PENDING_SIGNATURES_MAX: usize = 256;
 pub struct Signer {
     shares: Arc<Keyring>,
     pending: Mutex<PendingSignatures>,
-    /// The masters that have lost their share, possibly including this one, each with the number of
-    /// the sharing that the share belonged to.
+    /// The masters that have lost their share of the CA's key, possibly including this one, each
+    /// with the number of the key distribution that the share belonged to.
     lost: Mutex<BTreeMap<MasterId, u64>>,
-    /// The number of failures of each dealer since this master, as the leader, last redistributed
-    /// the shares successfully.
+    /// The number of times that each master has failed to hand out its parts of new CA key shares,
+    /// since this master, as the leader, last redistributed the key successfully.
     dealer_failures: Mutex<BTreeMap<MasterId, u32>>,
 }
 
@@ -100,14 +100,14 @@ impl Signer {
         self.dealer_failures.lock()
     }
 
-    /// Returns the number of the sharing whose CA key share `master` last reported as lost, or
-    /// `None` if it reported no loss.
+    /// Returns the number of the key distribution from which `master` last reported its CA key
+    /// share as lost, or `None` if it reported no loss.
     pub fn lost_share(&self, master: MasterId) -> Option<u64> {
         self.lost.lock().get(&master).copied()
     }
 
-    /// Records that `master` has lost its CA key share of the numbered `sharing`. `None` clears the
-    /// record.
+    /// Records that `master` has lost its CA key share from the key distribution with the number
+    /// `sharing`. `None` clears the record.
     pub fn handle_lost_share(&self, master: MasterId, sharing: Option<u64>) {
         let mut lost = self.lost.lock();
         match sharing {
@@ -121,7 +121,8 @@ impl Signer {
         &self.shares
     }
 
-    /// Returns this master's share of the CA's key from sharing `number`.
+    /// Returns this master's share of the CA's key from key distribution `number`. The number rises
+    /// whenever the key is redistributed.
     ///
     /// Fails if this master has no such share, or if the stored bytes are not a valid share.
     pub fn share(&self, number: u64) -> Result<Share, CaError> {
@@ -177,7 +178,9 @@ impl Signable {
     /// not bootstrapped or the tables cannot be read.
     pub fn message(&self, tables: &Tables) -> Result<Vec<u8>, CaError> {
         match self {
+            // A master's certificate in the cluster's own format.
             Self::Certificate(master) => Ok(Signed::message(&certificate_of(tables, *master)?)),
+            // A master's X.509 certificate for TLS.
             Self::Tls(master) => {
                 let master_list = current_master_list(tables)?;
                 let ca = ca_public_key(tables)?;
@@ -191,6 +194,8 @@ impl Signable {
                     CertificateSubject { cluster, master: *master, public_key, endpoints };
                 subject.tls_message(&ca).map_err(|error| CaError::Rejected(error.to_string()))
             }
+
+            // The next master list, which must already be planned in the log.
             Self::MasterList(generation, version) => {
                 let planned = tables.planned_master_list()?;
                 let matching = planned
@@ -202,6 +207,8 @@ impl Signable {
                 };
                 matching.map(|next| Signed::message(&next)).ok_or_else(missing)
             }
+
+            // A statement for minions that says which master list is the newest.
             Self::Newest(newest) => {
                 // Attest only to the current master list, and only with the configured maximum age.
                 let master_list = current_master_list(tables)?;

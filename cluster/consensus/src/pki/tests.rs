@@ -216,7 +216,7 @@ fn a_detached_signature_yields_the_same_certificate() {
         endpoints: &endpoints,
     };
 
-    let message = subject.tls_message(&ca.public_key()).expect("worked out");
+    let message = subject.tls_message(&ca.public_key()).expect("the bytes to sign are computed");
     let signature = ca.key().sign_alone(&message);
     assert_eq!(
         subject.tls_certificate_pem(&ca.public_key(), &|_| signature).expect("issued"),
@@ -265,6 +265,9 @@ impl Disk for FakeDisk {
     }
 }
 
+/// Checks that a master's credentials survive storing and loading, and that loading names the file
+/// at fault. `credentials(&authority(a), m)` returns the credentials of master `m` from test CA
+/// `a`.
 #[test]
 fn stored_credentials_load_and_a_bad_file_is_named() {
     let disk = FakeDisk::default();
@@ -303,6 +306,8 @@ fn stored_credentials_load_and_a_bad_file_is_named() {
             error.starts_with(&format!("data/{name}: ")) && error.lines().count() == 1,
             "{error}"
         );
+
+        // "6666" is the start of the second master's private key in hexadecimal.
         assert!(!error.contains("6666"), "a secret is in {error}");
     }
 }
@@ -318,6 +323,8 @@ fn a_full_disk_leaves_no_trace() {
     }
 }
 
+/// Checks that connections that never begin their TLS handshake cannot use up the handshake slots
+/// of the listener for other masters (the mesh).
 #[tokio::test]
 async fn idle_connections_do_not_keep_a_master_from_connecting() {
     let authority = authority(1);
@@ -347,7 +354,7 @@ async fn idle_connections_do_not_keep_a_master_from_connecting() {
     let mut idle_connections = Vec::new();
     for index in 0..200_u32 {
         let socket = tokio::net::TcpSocket::new_v4().expect("socket");
-        let source = std::net::Ipv4Addr::from(0x7f00_0200 + index);
+        let source = std::net::Ipv4Addr::from(0x7f00_0200 + index); // 127.0.2.<index>
         socket.bind((source, 0).into()).expect("an address of this machine");
         idle_connections.push(
             socket.connect(([127, 0, 0, 1], port).into()).await.expect("accepted by the kernel"),
@@ -361,8 +368,9 @@ async fn idle_connections_do_not_keep_a_master_from_connecting() {
     let handshake_timeout =
         std::time::Duration::from_millis(saltern_wire::limits::HANDSHAKE_TIMEOUT_MS);
     let both = async { tokio::join!(second_master.dial(MasterId(1), &address), listener.accept()) };
-    let (dialled, accepted) =
-        tokio::time::timeout(handshake_timeout, both).await.expect("in before a stranger left");
+    let (dialled, accepted) = tokio::time::timeout(handshake_timeout, both)
+        .await
+        .expect("connected before any idle connection timed out");
     let (from, _link) = accepted.expect("a master");
     assert!(dialled.is_ok(), "{:?}", dialled.err());
     assert_eq!(from, MasterId(2));

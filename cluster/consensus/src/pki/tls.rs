@@ -88,8 +88,9 @@ pub fn mesh_name(
         .map_err(|error| PkiError::Issue { subject: name, cause: error.to_string() })
 }
 
-/// Builds the TLS server configuration for the API and the web UI. It is like [`api_server`], but
-/// presents the certificate `page` to clients that do not support ed25519, such as browsers.
+/// Builds the TLS server configuration for the API and the web UI. It presents the master's
+/// certificate from the cluster's CA, or the certificate `page` to clients that do not support
+/// ed25519, such as browsers.
 ///
 /// Fails if rustls rejects the master's key.
 pub fn api_and_browser_server(
@@ -182,6 +183,8 @@ struct PinnedCaVerifier {
 }
 
 impl ServerCertVerifier for PinnedCaVerifier {
+    /// Accepts the server if it sends the CA certificate with the pinned fingerprint, and if that
+    /// CA issued the server's own certificate.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -29,19 +29,20 @@ use saltern_wire::MasterId;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// The capacity of each of the two proposal queues (control and bulk). It is more than a leader
-/// admits into its lanes at a time.
+/// The capacity of each of the batcher's two proposal queues (urgent commands and bulk data). It
+/// exceeds the number of proposals that a leader accepts at a time.
 const WAITING_MAX: usize = 4096;
 
-/// The maximum number of entries in one batch. openraft itself merges at most this many.
+/// The maximum number of log entries that are handed to the Raft core in one batch. openraft itself
+/// merges at most this many.
 const ENTRIES_MAX: usize = 4096;
 
-/// The size in bytes at which a batch is full. A slow disk writes this much in a few milliseconds,
-/// for which a control proposal may have to wait.
+/// The size in bytes at which a batch of proposals for the Raft log is full. A slow disk writes
+/// this much in a few milliseconds, for which an urgent command may have to wait.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// The longest time that the next batch waits for the previous one to commit, once the previous one
-/// is on this master's disk. It is enough for several commits in a local network.
+/// The longest time that the next batch of proposals waits for the previous one to commit, once the
+/// previous one is on this master's disk. It is enough for several commits in a local network.
 const COMMIT_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// A handle to the task that passes proposals to the Raft core in batches.
@@ -68,36 +69,37 @@ impl ProposalBatcher {
         Self { control, bulk }
     }
 
-    /// Queues a proposal and waits until it is applied or rejected. If `bulk` is set, control
-    /// proposals may overtake it.
+    /// Queues a proposal and waits until it is applied or rejected. If `bulk` is set, as for job
+    /// returns, more urgent proposals may overtake it.
     ///
     /// Fails with `NotLeader` if this master does not lead, with `Unknown` if the proposal may or
     /// may not be committed, and with `Stopped` if the batcher or the Raft core has stopped.
     pub(super) async fn write(
         &self,
-        logged: EncodedProposal,
+        encoded: EncodedProposal,
         bulk: bool,
     ) -> Result<Written, GroupError> {
-        let (answer, answered) = oneshot::channel();
+        let (reply_sender, reply_receiver) = oneshot::channel();
         let queue = if bulk { &self.bulk } else { &self.control };
         let stopped = || GroupError::Stopped("the proposal batcher has stopped".into());
         queue
-            .send(QueuedProposal { proposal: logged, reply: answer })
+            .send(QueuedProposal { proposal: encoded, reply: reply_sender })
             .await
             .map_err(|_| stopped())?;
-        answered.await.map_err(|_| stopped())?
+        reply_receiver.await.map_err(|_| stopped())?
     }
 }
 
-/// The receiving ends of the control queue and the bulk queue.
+/// The receiving ends of the two proposal queues: control for urgent commands, and bulk for data
+/// such as job returns.
 struct Queues {
     control: mpsc::Receiver<QueuedProposal>,
     bulk: mpsc::Receiver<QueuedProposal>,
 }
 
 impl Queues {
-    /// Waits for a proposal, then returns the queued proposals as one batch, control proposals
-    /// first.
+    /// Waits for a proposal, then returns the queued proposals as one batch, with urgent (control)
+    /// proposals first.
     ///
     /// Returns `None` once every sender is dropped.
     async fn next(&mut self) -> Option<Vec<QueuedProposal>> {
@@ -129,9 +131,13 @@ impl Queues {
     }
 }
 
-/// Passes one batch after another to the Raft core, until every sender is dropped.
+/// Passes the queued proposals to the Raft core, one batch after another, until every sender is
+/// dropped.
 async fn run(raft: Raft, mut queues: Queues) {
     let mut in_flight = FuturesUnordered::new();
+
+    // `wait_limit` is a timer that bounds how long a batch is held back. It starts out elapsed, and
+    // is set again for each batch.
     let mut wait_limit = std::pin::pin!(Fuse::terminated());
     loop {
         // Hold the next batch back until the earlier ones finish or the wait limit passes.
@@ -147,6 +153,7 @@ async fn run(raft: Raft, mut queues: Queues) {
         let Some(last) = batch.last() else { continue };
         wait_limit.set(commit_wait_elapsed(last.proposal.on_flushed()).fuse());
 
+        // Attach to each proposal the channel on which its writer waits for the result.
         let entries: Vec<_> =
             batch.into_iter().map(|waiting| waiting.proposal.with_writer(waiting.reply)).collect();
         match raft.client_write_many(entries.clone()).await {

@@ -95,8 +95,9 @@ mod tests {
 
     #[test]
     fn only_entries_covered_by_a_snapshot_are_purged() {
-        let size = |snapshot, purged, behind, leaving| {
-            LogSize { snapshot, purged, bytes_since_snapshot: behind, purge_target: leaving }
+        // Returns the due work for a log whose limit on new entries is 100 bytes.
+        let size = |snapshot, purged, new_bytes, purge_up_to| {
+            LogSize { snapshot, purged, bytes_since_snapshot: new_bytes, purge_target: purge_up_to }
                 .due(100)
         };
         let nothing = Compaction { snapshot: false, purge: None };
@@ -108,7 +109,7 @@ mod tests {
             Compaction { snapshot: false, purge: Some(50) },
             "no further than the snapshot"
         );
-        assert_eq!(size(50, 50, 0, 70), nothing, "all that may go is gone");
-        assert_eq!(size(0, 0, 0, 70), nothing, "nothing goes without a snapshot");
+        assert_eq!(size(50, 50, 0, 70), nothing, "already purged up to the snapshot");
+        assert_eq!(size(0, 0, 0, 70), nothing, "nothing is purged without a snapshot");
     }
 }

@@ -79,6 +79,7 @@ pub struct LogExtent {
 /// Fails with `Store` if the log cannot be read, and with `Unreadable` if stored data cannot be
 /// decoded.
 pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<LogExtent, ForceNewClusterError> {
+    // `unreadable(what)` returns a function for `map_err` that says what could not be decoded.
     let unreadable = |what: &str| {
         let what = what.to_owned();
         move |cause: String| ForceNewClusterError::Unreadable { what, cause }
@@ -97,7 +98,8 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<LogExtent, ForceN
         .transpose()
         .map_err(unreadable("the membership"))?;
 
-    // Entries that are not applied yet may hold a newer membership.
+    // Entries that are not applied yet may hold a newer membership. Also note the timestamp of the
+    // last proposal among them.
     let mut membership = applied_membership
         .map(|applied_membership| applied_membership.membership().clone())
         .unwrap_or_default();
@@ -161,8 +163,9 @@ fn for_each_entry(
     }
 }
 
-/// Applies all log entries that `copy` has not applied yet, whether they are committed or not.
-/// Afterwards `copy` shows the tables as they will be once a new cluster is forced from this log.
+/// Applies all log entries that `copy`, a scratch copy of the tables, has not applied yet, whether
+/// they are committed or not. Afterwards `copy` shows the tables as they will be once a new cluster
+/// is forced from this log.
 ///
 /// Fails if an entry cannot be read or applied.
 pub fn replay(log: &Log<LogRecord>, copy: &Tables) -> Result<(), ForceNewClusterError> {
@@ -188,9 +191,11 @@ pub fn start_log_after_tables(
     Ok(write_durably(|done| log.purge(tables.applied_index(), position, done))?)
 }
 
-/// Appends a membership in which `sole_voter`, reachable at `mesh`, is the only voter, followed by
-/// the proposals in `force_new_cluster`. All are written in a new term. Returns the index of the
-/// last appended entry.
+/// Prepares a stopped master's Raft log so that it continues as the only voter, and returns the
+/// index of the last appended entry.
+///
+/// Appends a membership that consists of `sole_voter` at the address `mesh`, followed by the
+/// proposals in `force_new_cluster`. All are written in a new term.
 ///
 /// Fails if the stored Raft state cannot be read or decoded, or if the log cannot be written.
 pub fn continue_as_sole_voter(
@@ -212,6 +217,7 @@ pub fn continue_as_sole_voter(
         start_log_after_tables(log, tables)?;
     }
 
+    // Build a membership with this master as its only voter.
     let leader = LeaderIdOf::<Types>::new(term, sole_voter.0).to_committed();
     let nodes = BTreeMap::from([(sole_voter.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
     let membership = openraft::Membership::new(vec![BTreeSet::from([sole_voter.0])], nodes)
@@ -221,7 +227,7 @@ pub fn continue_as_sole_voter(
         })?;
 
     // Append everything in one call, so that a crash leaves all new entries or none.
-    let log_id_at = |offset| LogId::new(leader.clone(), extent.last + offset);
+    let log_id_at = |offset| LogId::new(leader, extent.last + offset);
     let proposals = force_new_cluster
         .into_iter()
         .map(|proposal| EntryPayload::Normal(EncodedProposal::new(proposal)));

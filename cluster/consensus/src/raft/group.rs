@@ -68,7 +68,7 @@ pub struct GroupConfig {
 }
 
 impl Default for GroupConfig {
-    /// Returns the settings of the `lan` timing profile.
+    /// Returns the default settings, whose timing suits masters in one local network.
     fn default() -> Self {
         Self {
             heartbeat_ms: 50,
@@ -203,7 +203,8 @@ impl Group {
             Arc::clone(&clock),
         ));
 
-        // Elections are off until the restart guard finds it safe for this master to vote.
+        // Elections are off until the restart guard has checked that this master's disk is not an
+        // older copy that lacks committed entries.
         let guard = RestartGuard::start(
             &raft,
             metrics_view.clone(),
@@ -239,8 +240,8 @@ impl Group {
         ))
     }
 
-    /// Initializes a new Raft group with this master, reachable at `mesh`, as its only member. Does
-    /// nothing if this master already belongs to a group.
+    /// Initializes a new Raft group with this master, reachable at the address `mesh`, as its only
+    /// member. Does nothing if this master already belongs to a group.
     ///
     /// Fails with `Membership` if openraft refuses the initialization, and with `Stopped` if the
     /// Raft core has stopped.
@@ -267,6 +268,7 @@ impl Group {
     /// Fails with `NotLeader` if this master does not lead, with `Unknown` if the proposal may or
     /// may not be committed, and with `Stopped` if the Raft core has stopped.
     pub async fn write(&self, proposal: Proposal, bulk: bool) -> Result<Written, GroupError> {
+        // Tests can enable a deliberate bug here, which publishes a job before it is committed.
         if planted::is(Planted::FanOutBeforeCommit) && self.leading().is_self {
             self.machine.announce_uncommitted_job(&proposal);
         }
@@ -301,7 +303,8 @@ impl Group {
         }
     }
 
-    /// Adds the master `id`, reachable at `mesh`, as a learner. Does not wait for it to catch up.
+    /// Adds the master `id`, reachable at the address `mesh`, as a learner. Does not wait for it to
+    /// catch up.
     ///
     /// Fails with `Membership` if the change is refused, for example because this master does not
     /// lead.
@@ -377,7 +380,7 @@ impl Group {
     }
 
     /// Returns a short summary of the current leadership. It takes no lock, because it is called
-    /// for every proposal and every ping.
+    /// for every proposal and every ping from a minion.
     pub fn leading(&self) -> LeaderSummary {
         self.metrics_view.leading()
     }

@@ -23,20 +23,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The approximate number of commit notes that are retained per lease period. Notes that arrive
-/// more often are merged.
+/// The approximate number of the leader's commit index reports that a follower retains per lease
+/// (two election timeouts). Reports that arrive more often are merged.
 const NOTES_PER_LEASE: u32 = 16;
 
-/// The maximum number of commit notes that are retained. An older note matters only to a master
-/// that has applied none of the retained commit indexes.
+/// The maximum number of the leader's commit index reports that a follower retains, to determine
+/// when its tables were last up to date. An older report matters only to a follower that has
+/// applied none of the retained indexes.
 const NOTES_MAX: usize = 64;
 
 /// The times at which messages from a leader were received, on this process's monotonic clock. Both
 /// are zero if there never was such a message.
 ///
-/// A message may be old when it is received. A process that was frozen reads what was sent earlier,
-/// and a link that was cut delivers what it buffered. Both cause a gap in contact. While there is
-/// no gap, no message is older than the silence that would count as a gap.
+/// A message may be old when it is received: a frozen process reads what was sent earlier, and a
+/// restored link delivers what it buffered. Both cases show as a gap in contact, a silence of at
+/// least two election timeouts. Without a gap, no message is older than that.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LeaderContactTimes {
     /// The time of the most recent message.
@@ -89,8 +90,8 @@ impl LeaderContact {
         CommitReport { committed, at: self.clock.monotonic() }
     }
 
-    /// Records contact with the leader, and notes the commit index in `report`. If the contact ends
-    /// a gap, all earlier notes are discarded.
+    /// Records contact with the leader, and stores the commit index in `report`. If the contact
+    /// ends a long silence (a gap), all commit indexes reported earlier are discarded.
     pub(super) fn record(&self, report: CommitReport) {
         let now = self.clock.monotonic();
 
@@ -114,7 +115,8 @@ impl LeaderContact {
         }
     }
 
-    /// Returns whether a leader message at `now` is the first ever, or the first after a gap.
+    /// Returns whether a leader message at `now` is the first ever, or the first after a silence
+    /// long enough to count as a gap in contact.
     fn is_gap(&self, now: Duration) -> bool {
         let at = self.last_contact();
         at.is_zero() || now.saturating_sub(at) >= self.silence_max
@@ -140,7 +142,8 @@ impl LeaderContact {
     }
 
     /// Returns the latest monotonic time at which tables that are applied up to index `applied` are
-    /// known to have been up to date. Returns `None` if no retained note shows such a time.
+    /// known to have been up to date. Returns `None` if every retained commit index from the leader
+    /// is above `applied`.
     pub(super) fn up_to_date_at(&self, applied: u64) -> Option<Duration> {
         self.commit_notes.lock().up_to_date_at(applied)
     }
@@ -177,13 +180,14 @@ impl CommitNotes {
         }
     }
 
-    /// Discards all notes. This is called when contact resumes after a gap.
+    /// Discards all stored commit index reports. This is called when contact with the leader
+    /// resumes after a gap.
     fn clear(&mut self) {
         self.notes.clear();
     }
 
-    /// Returns the time of the newest note whose commit index is at most `applied`, or `None` if
-    /// there is no such note. Discards the notes before it.
+    /// Returns the arrival time of the leader's newest report whose commit index is at most
+    /// `applied`, or `None` if there is no such report. Discards the reports before it.
     fn up_to_date_at(&mut self, applied: u64) -> Option<Duration> {
         // The applied index never decreases, so a note is obsolete once the next one is applied.
         while self.notes.get(1).is_some_and(|(committed, _)| *committed <= applied) {
@@ -207,7 +211,7 @@ mod tests {
     #[test]
     fn copy_is_up_to_date_as_of_the_newest_applied_report() {
         let mut notes = CommitNotes::default();
-        assert_eq!(notes.up_to_date_at(7), None, "no leader was heard");
+        assert_eq!(notes.up_to_date_at(7), None, "no leader has reported yet");
         notes.note(10, at(100), MIN_SPACING);
         notes.note(20, at(150), MIN_SPACING);
         notes.note(30, at(200), MIN_SPACING);
@@ -250,7 +254,7 @@ mod tests {
         for (index, now) in (0..10_000_u64).enumerate() {
             notes.note(index as u64, at(now), MIN_SPACING);
         }
-        let behind = notes.up_to_date_at(9_900).expect("it is within what is kept");
+        let behind = notes.up_to_date_at(9_900).expect("the report is still retained");
         assert!(behind >= at(9_860) && behind <= at(9_900), "{behind:?}");
     }
 
@@ -268,12 +272,12 @@ mod tests {
         assert_eq!(
             leader_contact.up_to_date_at(5),
             Some(at(10)),
-            "a dropped note makes nothing younger"
+            "a dropped report does not make the copy look fresher"
         );
 
         tokio::time::sleep(at(100)).await;
         leader_contact.record(leader_contact.stamp_report(None));
         assert_eq!(leader_contact.times(), LeaderContactTimes { at: at(170), since: at(170) });
-        assert_eq!(leader_contact.up_to_date_at(5), None, "forgotten with the gap");
+        assert_eq!(leader_contact.up_to_date_at(5), None, "a gap discards earlier reports");
     }
 }

@@ -13,8 +13,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 
-/// The maximum number of bytes of entries that are read for one append message. It is well below
-/// the size limit of a mesh message.
+/// The maximum number of bytes of log entries that are read for one append message. It is well
+/// below the size limit of a message between masters.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// This master's Raft log, in the form that openraft requires.
@@ -143,10 +143,7 @@ impl RaftLogStorage<Types> for RaftLog {
         let last_purged_log_id: Option<LogId> =
             read_packed(self.log.purged().map(|purged| purged.position))?;
         let last = self.log.last().map_err(fatal)?.map(|record| record.0.log_id);
-        Ok(LogState {
-            last_log_id: last.or_else(|| last_purged_log_id.clone()),
-            last_purged_log_id,
-        })
+        Ok(LogState { last_log_id: last.or(last_purged_log_id), last_purged_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Self {

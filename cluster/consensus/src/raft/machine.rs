@@ -330,7 +330,7 @@ fn decode_entry(tables: &Tables, entry: &Entry) -> io::Result<CommittedEntry> {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
         EntryPayload::Membership(membership) => {
-            let stored = Membership::new(Some(entry.log_id.clone()), membership.clone());
+            let stored = Membership::new(Some(entry.log_id), membership.clone());
             Payload::Membership(pack(&stored))
         }
         EntryPayload::Normal(logged) => {

@@ -119,9 +119,9 @@ mod tests {
         assert_eq!((longest(3), longest(29)), (Duration::from_millis(9), Duration::from_millis(9)));
 
         meters.record_heartbeat(second * 31, Duration::from_millis(4));
-        assert_eq!(longest(32), Duration::from_millis(9), "of the window before");
+        assert_eq!(longest(32), Duration::from_millis(9), "the previous window still counts");
         meters.record_heartbeat(second * 62, Duration::from_millis(2));
         assert_eq!(longest(63), Duration::from_millis(4));
-        assert_eq!(longest(200), Duration::ZERO, "nothing was heard for long");
+        assert_eq!(longest(200), Duration::ZERO, "both windows have expired");
     }
 }

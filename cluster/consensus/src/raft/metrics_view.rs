@@ -65,10 +65,10 @@ impl MetricsView {
                 let before = copy.swap(Arc::clone(&newest));
                 warn_of_lost_entries(&before, &newest);
                 notify_change.send_replace(());
-                let role = |of: &Metrics| {
+                let leadership = |of: &Metrics| {
                     (of.current_leader, of.current_term, of.state, of.running_state.is_ok())
                 };
-                if role(&before) != role(&newest) {
+                if leadership(&before) != leadership(&newest) {
                     notify_leader_change.send_replace(());
                 }
             }

@@ -57,7 +57,8 @@ pub struct NetworkFactory {
 }
 
 impl NetworkFactory {
-    /// Creates a factory whose clients connect through `mesh` and send the snapshots of `machine`.
+    /// Creates a factory whose clients reach the other masters through `mesh`, and send the
+    /// snapshots of the state machine `machine`.
     pub fn new(
         mesh: Arc<Mesh>,
         machine: Machine,
@@ -100,7 +101,8 @@ pub struct Network {
     /// Whether this client is used only for heartbeats.
     is_heartbeat: bool,
     /// The connection for log entries. It is reused across append streams, because openraft opens a
-    /// new stream after every probe. The mutex is never locked, and only makes the type `Sync`.
+    /// new stream each time that it searches for the follower's matching log position. The mutex is
+    /// never locked, and only makes the type `Sync`.
     stream: Mutex<Option<Link>>,
 }
 
@@ -145,10 +147,10 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
         .call(to, Channel::Control, &Request::Raft(call), within)
         .await
         .map_err(|e| call_error(&e))?;
-    match response {
-        Response::Raft(bytes) => unpack(&bytes).map_err(|cause| network_error(cause).into()),
-        other => Err(network_error(format!("unexpected reply {other:?}")).into()),
-    }
+    let Response::Raft(bytes) = response else {
+        return Err(network_error(format!("unexpected reply {response:?}")).into());
+    };
+    unpack(&bytes).map_err(|cause| network_error(cause).into())
 }
 
 impl Network {
@@ -176,7 +178,7 @@ impl Network {
         let to = self.to;
         let clock = Arc::clone(&self.clock);
         let meters = Arc::clone(&self.meters);
-        let matching = rpc.prev_log_id.clone();
+        let matching = rpc.prev_log_id;
 
         // A task of its own, so that the heartbeat is still measured if openraft cancels the call.
         let task = tokio::spawn(async move {
@@ -193,6 +195,9 @@ impl Network {
             if response.is_ok() {
                 meters.record_heartbeat(now, round_trip);
             }
+
+            // Count a heartbeat as unanswered if it took longer than the interval, unless it could
+            // not be sent at all.
             if round_trip > interval && !matches!(response, Err(RPCError::Unreachable(_))) {
                 meters.count_unanswered_heartbeat();
             }
@@ -202,7 +207,7 @@ impl Network {
         let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
             Err(network_error(format!("a heartbeat ended early: {error}")).into())
         })?;
-        Ok(response.into_stream_result(matching.clone(), matching))
+        Ok(response.into_stream_result(matching, matching))
     }
 
     /// Transfers `snapshot` to the peer and has the peer install it. Returns the peer's vote.
@@ -215,12 +220,19 @@ impl Network {
         let Self { to, mesh, machine, clock, meters, .. } = self;
 
         let files = &snapshot.snapshot;
-        let pace = Mutex::default();
-        let shipped =
-            SnapshotTransfer { to: *to, mesh, machine, clock, meters, files, rate_limiter: pace }
-                .send(finish)
-                .await;
-        let bytes = shipped.map_err(|error| match error {
+        let limiter = Mutex::default();
+        let send_result = SnapshotTransfer {
+            to: *to,
+            mesh,
+            machine,
+            clock,
+            meters,
+            files,
+            rate_limiter: limiter,
+        }
+        .send(finish)
+        .await;
+        let bytes = send_result.map_err(|error| match error {
             SnapshotSendError::Mesh(error) => stream_error(call_error(&error)),
             SnapshotSendError::Refused(_)
             | SnapshotSendError::Store(_)
@@ -241,6 +253,11 @@ impl RaftNetworkV2<Types> for Network {
         self.call(RaftCall::Append, &rpc, option.soft_ttl()).await
     }
 
+    /// Sends a stream of append requests to the peer, and returns the stream of their results.
+    ///
+    /// openraft uses separate instances of this type for heartbeats and for log entries. Log
+    /// entries are pipelined over a dedicated connection: several requests may be in flight at
+    /// once.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,

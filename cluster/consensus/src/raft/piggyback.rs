@@ -18,20 +18,20 @@ use saltern_wire::io::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest time that an empty append waits for entries. It is the resolution of the runtime's
-/// timers.
+/// The longest time that an append which carries only a commit index is held back, so that the next
+/// entries can carry the index instead. It is the resolution of the runtime's timers.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// The threshold for detecting a burst of writes: the number of consecutive empty appends that were
 /// each followed by entries within [`DELAY_MAX`].
 const BURST_THRESHOLD: u32 = 8;
 
-/// The number of entries by which the commit index advances during a burst before it is sent to a
-/// follower.
+/// The number of entries by which the commit index must advance before it is sent to a follower
+/// again, during a burst of writes.
 const COMMIT_STEP: u64 = 8;
 
-/// The time after which the next append carries the commit index even if the index has advanced by
-/// less than [`COMMIT_STEP`].
+/// The time after which a follower is sent the commit index again during a burst of writes, even if
+/// the index has advanced by less than [`COMMIT_STEP`] entries.
 const COMMIT_STEP_WITHIN: Duration = Duration::from_millis(5);
 
 type Append = AppendEntriesRequest<Types>;
@@ -68,8 +68,8 @@ pub(super) fn piggyback(
 }
 
 impl<S: Stream<Item = Append> + Unpin> Piggyback<S> {
-    /// Returns the next append to send. During a burst, its commit index is removed unless it is
-    /// due.
+    /// Returns the next append to send to the follower. During a burst of writes, its commit index
+    /// is removed if one was sent recently and another is sure to follow.
     async fn next(&mut self) -> Option<Append> {
         let mut append = self.next_needed().await?;
         let Some(commit) = append.leader_commit.as_ref().map(|commit| commit.index()) else {

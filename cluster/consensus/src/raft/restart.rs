@@ -34,22 +34,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout for querying a voter's last log id, including the time to connect. A frozen voter
-/// delays this master's return to the cluster by at most this long.
+/// The timeout for a restarted master to query another voter's last log id, including the time to
+/// connect. A frozen voter delays this master's return to the cluster by at most this long.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The delay between two queries to the same voter. It is shorter than any election timeout.
+/// The delay between two queries of a restarted master for the same voter's last log id. It is
+/// shorter than any election timeout.
 const QUERY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The delay between two checks of whether this master has caught up.
+/// The delay between two checks of whether this master has caught up with the leader after a
+/// restart.
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The time for which a voter counts as responsive after its last response. It is long enough to
-/// outlast one lost query.
+/// The time for which a restarted master regards a voter as responsive after its last response. It
+/// is long enough to outlast one lost query.
 const RESPONSIVE_FOR: Duration = Duration::from_secs(4);
 
-/// The time that a voter with a longer log is given to win an election, before other candidates get
-/// this master's vote. It covers several elections of the slowest timing profile.
+/// The time for which a restarted master withholds its vote from candidates whose log is behind
+/// another voter's, so that this voter can win instead. It covers several elections at the slowest
+/// supported timing.
 const PREFERRED_FOR: Duration = Duration::from_secs(30);
 
 /// A guard that restricts which leaders a restarted master follows and which candidates it votes
@@ -83,9 +86,11 @@ struct LogEnd {
 }
 
 impl RestartGuard {
-    /// Starts guarding a Raft core that was started with elections disabled. A background task
-    /// queries the other voters, and enables elections when it is safe for this master to be a
-    /// candidate.
+    /// Starts the restart guard on a Raft core whose elections are disabled. The guard protects
+    /// against a disk that was restored from an older copy and lacks committed entries.
+    ///
+    /// A background task asks the other voters how far their logs reach, and enables elections when
+    /// it is safe for this master to be a candidate.
     ///
     /// Fails if the core has stopped.
     pub(super) async fn start(
@@ -101,7 +106,8 @@ impl RestartGuard {
         let voters: BTreeSet<MasterId> =
             members.voter_ids().filter(|id| *id != own_id).map(MasterId).collect();
 
-        // Without other voters, there is no log to compare with.
+        // Without other voters, there is no log to compare with. `planted` is a deliberate bug that
+        // tests enable to prove that it would be detected.
         if voters.is_empty() || planted::is(Planted::OldCopyVotes) {
             raft.runtime_config().elect(true);
             return Ok(Arc::new(Self { peers: Mutex::new(None), clock }));
@@ -176,9 +182,9 @@ impl RestartGuard {
         }
     }
 
-    /// Waits until this master has applied an entry that a leader committed in its own term, and
-    /// then lifts the guard. Meanwhile, enables elections only while this master's own log would
-    /// deserve its vote.
+    /// Waits until this restarted master has applied an entry that a leader committed in its own
+    /// term, and then lifts all restrictions on following and voting. Until then, it may stand for
+    /// election only while it would vote for a candidate with its own log.
     async fn catch_up(
         &self,
         raft: &Raft,
@@ -229,9 +235,11 @@ impl PeerLogs {
             && entries.all(|entry| entry.committed_leader_id() <= vote.leader_id())
     }
 
-    /// Returns whether a candidate whose log ends at `last` may get this master's vote. Every voter
-    /// must have been queried. The candidate must have all entries known to be committed, and must
-    /// not be behind a responsive voter that is still preferred.
+    /// Returns whether a candidate whose log ends at `last` may get this restarted master's vote.
+    ///
+    /// Every voter must have been queried, and the candidate must have all entries known to be
+    /// committed. For the first [`PREFERRED_FOR`] after a voter responds, the candidate must also
+    /// not be behind that voter, unless the voter stops responding.
     fn may_elect(&self, last: Option<&LogId>, now: Duration) -> bool {
         let is_preferred = |end: &&LogEnd| {
             now < end.last_response_at + RESPONSIVE_FOR

@@ -99,8 +99,8 @@ impl RaftService {
         }
     }
 
-    /// Decodes a Raft message and passes it to the Raft core or to the snapshot receiver. The
-    /// restart guard may reject a leader or a candidate first.
+    /// Decodes a Raft message and passes it to the Raft core or to the snapshot receiver. Shortly
+    /// after a restart, a leader or candidate whose log may be outdated is rejected first.
     async fn try_handle(&self, from: MasterId, call: RaftCall) -> Result<Response, String> {
         match call {
             RaftCall::Append(bytes) => {
@@ -111,6 +111,9 @@ impl RaftService {
                 }
 
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
+
+                // Note the leader's commit index and the time of its arrival. If the heartbeat is
+                // accepted, this report is the evidence of how fresh this master's state is.
                 let report = self.leader_contact.stamp_report(own_term_commit_index(&rpc));
                 let response = self.handle_heartbeat(rpc).await?;
                 if response.is_success() {
@@ -165,7 +168,7 @@ impl RaftService {
         &self,
         rpc: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, String> {
-        let vote = rpc.vote.clone();
+        let vote = rpc.vote;
         let response = self.raft.append_entries(rpc);
         let (vote_sender, vote_matches) = oneshot::channel();
 
@@ -198,13 +201,14 @@ impl RaftService {
     /// Starts to receive the snapshot that `manifest` describes from the master `from`. Responds
     /// with the files that are missing here, and the offset from which each is needed.
     ///
-    /// Fails if the snapshot would leave less than half of the disk's reserve free.
+    /// Fails if the snapshot would leave free less than half of the disk space that is kept in
+    /// reserve.
     async fn begin_snapshot(&self, from: MasterId, manifest: Vec<u8>) -> Result<Response, String> {
         let manifest = Manifest::decode(&manifest).map_err(error_text)?;
-        let room = self.space.disk_space();
+        let disk_space = self.space.disk_space();
         let bytes = manifest.files.iter().map(|file| file.len).sum::<u64>();
-        if room.free_bytes.saturating_sub(bytes) < room.reserve_bytes / 2 {
-            return Err(format!("a snapshot of {bytes} bytes does not fit: {room}"));
+        if disk_space.free_bytes.saturating_sub(bytes) < disk_space.reserve_bytes / 2 {
+            return Err(format!("a snapshot of {bytes} bytes does not fit: {disk_space}"));
         }
 
         // Find the missing parts. Some data may be here from an earlier transfer.
@@ -269,7 +273,7 @@ impl RaftService {
         let meta: SnapshotMeta = unpack(meta)?;
 
         let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
-        let _held = self.snapshots.pin(&receiving.manifest().id);
+        let _pin = self.snapshots.pin(&receiving.manifest().id);
         let snapshot = self
             .disk_work
             .run(move || receiving.finish())
@@ -338,6 +342,7 @@ impl RaftService {
                         }
                         None => return,
                     },
+                    // `next_request` passes a request on to the core, and returns its commit index.
                     request = next_request(&mut receiver, &queue, &self.guard) => match request {
                         Ok(_) if self.space.level() == SpaceLevel::Exhausted => {
                             tokio::time::sleep(DISK_FULL_PAUSE).await;

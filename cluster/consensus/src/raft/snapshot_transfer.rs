@@ -44,7 +44,8 @@ const FILES_AT_ONCE: usize = 4;
 /// The number of bytes in a MiB.
 const MIB: u64 = 1024 * 1024;
 
-/// The longest single sleep of the rate limiter. The rate setting is read again after each sleep.
+/// The longest single sleep while a snapshot transfer is throttled. The configured rate is read
+/// again after each sleep.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a snapshot transfer failed. The transfer is retried.
@@ -82,14 +83,12 @@ impl SnapshotTransfer<'_> {
     /// Fails if a file cannot be read, the connection fails, or the receiver rejects a request.
     pub(super) async fn send(&self, finish: RaftCall) -> Result<Vec<u8>, SnapshotSendError> {
         let manifest = &self.files.manifest;
-        let _held = self.machine.snapshots().pin(&manifest.id);
+        let _pin = self.machine.snapshots().pin(&manifest.id);
 
-        let missing = match self
-            .request(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT)
-            .await?
-        {
-            Response::SnapshotMissing(missing) => missing,
-            other => return Err(SnapshotSendError::Refused(format!("unexpected reply {other:?}"))),
+        let response =
+            self.request(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await?;
+        let Response::SnapshotMissing(missing) = response else {
+            return Err(SnapshotSendError::Refused(format!("unexpected reply {response:?}")));
         };
         tracing::info!(
             to = %self.to,
@@ -103,10 +102,11 @@ impl SnapshotTransfer<'_> {
             futures::stream::iter(missing).map(|(file, offset)| self.send_file(file, offset));
         sending.buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
 
-        match self.request(finish, INSTALL_TIMEOUT).await? {
-            Response::Raft(bytes) => Ok(bytes),
-            other => Err(SnapshotSendError::Refused(format!("unexpected reply {other:?}"))),
-        }
+        let response = self.request(finish, INSTALL_TIMEOUT).await?;
+        let Response::Raft(bytes) = response else {
+            return Err(SnapshotSendError::Refused(format!("unexpected reply {response:?}")));
+        };
+        Ok(bytes)
     }
 
     /// Sends one snapshot file in chunks, from `offset` to its end.
@@ -151,10 +151,12 @@ impl SnapshotTransfer<'_> {
         call: RaftCall,
         within: Duration,
     ) -> Result<Response, SnapshotSendError> {
-        match self.mesh.call(self.to, Channel::Snapshot, &Request::Raft(call), within).await? {
-            Response::Failed(cause) => Err(SnapshotSendError::Refused(cause)),
-            response => Ok(response),
+        let response =
+            self.mesh.call(self.to, Channel::Snapshot, &Request::Raft(call), within).await?;
+        if let Response::Failed(cause) = response {
+            return Err(SnapshotSendError::Refused(cause));
         }
+        Ok(response)
     }
 }
 
@@ -190,11 +192,11 @@ mod tests {
 
     #[test]
     fn transfer_stays_within_the_rate_limit() {
-        let mut pace = TransferRateLimiter::default();
+        let mut limiter = TransferRateLimiter::default();
         let mut now = Duration::from_secs(100);
         let mut sent = 0;
         while now < Duration::from_secs(110) {
-            match pace.take(now, 4 * MIB, MIB) {
+            match limiter.take(now, 4 * MIB, MIB) {
                 None => sent += 1,
                 Some(pause) => now += pause.min(PAUSE_MAX),
             }
@@ -204,6 +206,6 @@ mod tests {
             (40..=45).contains(&sent),
             "{sent} MiB in ten seconds at 4 MiB/s, and one second's burst"
         );
-        assert_eq!(pace.take(now, 0, 99 * MIB), None, "without a limit nothing waits");
+        assert_eq!(limiter.take(now, 0, 99 * MIB), None, "without a limit nothing waits");
     }
 }

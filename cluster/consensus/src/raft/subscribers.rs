@@ -14,7 +14,8 @@ use tokio::sync::broadcast;
 /// lag error, and must read the tables instead.
 pub const LAG_MAX: usize = 8192;
 
-/// A predicate that returns whether a subscriber wants log entries with the given effect.
+/// A predicate that returns whether a subscriber wants a log entry, given one of the entry's
+/// effects (the changes that applying it made).
 pub type Filter = fn(&Effect) -> bool;
 
 /// A callback that receives every applied log entry, in order, before any subscriber or writer
@@ -64,7 +65,8 @@ impl Subscribers {
         entries
     }
 
-    /// Sends each entry to the unfiltered subscribers, and to those whose filter matches an effect.
+    /// Sends each entry to the unfiltered subscribers, and to those whose filter matches one of the
+    /// changes that the entry made.
     pub(crate) fn send(&self, entries: &[Arc<AppliedEntry>]) {
         let mut filtered = self.filtered.lock();
         for entry in entries {

@@ -23,9 +23,10 @@ const IDLE_AFTER_BEATS: u32 = 20;
 /// minimum election timeout is at least one interval longer.
 const IDLE_INTERVALS: u32 = 3;
 
-/// Switches openraft's tick off while this master is a healthy leader or follower, and on
-/// otherwise. While this master is a healthy leader, triggers its heartbeats. Runs until the Raft
-/// core stops.
+/// Replaces openraft's frequent internal timer (its tick) with fewer wake-ups. The tick is off
+/// while this master is a leader in contact with a majority, or a follower in contact with its
+/// leader, and on otherwise. While it is off, this task triggers a leader's heartbeats. Runs until
+/// the Raft core stops.
 pub(super) async fn run(
     raft: Raft,
     metrics: MetricsView,
@@ -65,7 +66,8 @@ pub(super) async fn run(
             if is_healthy_leader && log == last_log { idle_beats.saturating_add(1) } else { 0 };
         last_log = log;
 
-        // Sleep until the next heartbeat or possible election, or until the leadership changes.
+        // Sleep until the next heartbeat or possible election, or until the leadership changes. An
+        // idle leader sends heartbeats less often, if the election timeout leaves room for that.
         let pause = async {
             if idle_beats >= IDLE_AFTER_BEATS
                 && heartbeat * (IDLE_INTERVALS + 1) <= election_timeout

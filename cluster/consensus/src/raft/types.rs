@@ -186,7 +186,7 @@ impl LogEntry for LogRecord {
     }
     fn newer_format(bytes: &[u8]) -> Option<(u8, u8)> {
         let known = <Packed<Entry> as Encoded>::VERSION;
-        bytes.first().filter(|found| **found > known).map(|found| (*found, known))
+        bytes.first().filter(|version| **version > known).map(|version| (*version, known))
     }
     fn decode(bytes: &[u8]) -> Result<Self, String> {
         unpack(bytes).map(LogRecord)

@@ -54,7 +54,8 @@ pub fn certificate(id: u64) -> Signed<Certificate> {
     Signed::new(&certificate, &ca())
 }
 
-/// Returns a signed master list with the ids 1 to `masters`.
+/// Returns the test cluster's list of masters, signed by the test CA. It has the given `version`
+/// and holds the masters with the ids 1 to `masters`.
 pub(crate) fn master_list(version: u64, masters: u64) -> Signed<MasterList> {
     let record = |id: u64| {
         let address = |port| Address::new(format!("m{id}"), port);
@@ -139,7 +140,7 @@ impl MemoryReplica {
             members.push((tables, Arc::new(Subscribers::new(1024))));
         }
 
-        let shared = MemoryCluster {
+        let cluster = MemoryCluster {
             members: members.clone(),
             log: Vec::new(),
             fail: None,
@@ -149,12 +150,12 @@ impl MemoryReplica {
         };
 
         // Give each master a handle that starts with a quorum and with master 1 as the leader.
-        let shared = Arc::new(Mutex::new(shared));
-        let member = |(id, (tables, effects)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
+        let cluster = Arc::new(Mutex::new(cluster));
+        let member = |(id, (tables, subscribers)): (u64, (Arc<Tables>, Arc<Subscribers>))| Self {
             id: MasterId(id),
             tables,
-            subscribers: effects,
-            shared: Arc::clone(&shared),
+            subscribers,
+            shared: Arc::clone(&cluster),
             clock: clock.clone(),
             quorum: Arc::new(Mutex::new(Quorum {
                 fresh: true,
@@ -184,6 +185,8 @@ impl MemoryReplica {
         apply_at_first(bootstrap);
         let secret_hash = [3; 32];
         apply_at_first(MasterCommand::Token { secret_hash, ttl_ms: 60_000, uses: 100 });
+
+        // Each join is followed by a new master list. Its version equals its number of masters.
         for id in 2..=masters {
             let public_key = master_key(id).public_key();
             apply_at_first(MasterCommand::Join { secret_hash, name: format!("m{id}"), public_key });
@@ -206,21 +209,21 @@ impl MemoryReplica {
         command: Command,
         request: Option<RequestId>,
     ) -> Committed {
-        let mut shared = self.shared.lock();
-        let index = u64::try_from(shared.log.len()).expect("a short log") + 1;
+        let mut cluster = self.shared.lock();
+        let index = u64::try_from(cluster.log.len()).expect("a short log") + 1;
         let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
         let item = CommittedEntry {
             index,
             position: index.to_be_bytes().to_vec(),
             payload: Payload::Proposal(Arc::new(proposal)),
         };
-        shared.log.push(item.clone());
+        cluster.log.push(item.clone());
 
         // A lagging master only adds the entry to its backlog.
         let mut committed = None;
-        let MemoryCluster { members, backlogs: held, .. } = &mut *shared;
-        for (position, (tables, effects)) in members.iter().enumerate() {
-            if let Some(backlog) = held.get_mut(&position) {
+        let MemoryCluster { members, backlogs, .. } = &mut *cluster;
+        for (position, (tables, subscribers)) in members.iter().enumerate() {
+            if let Some(backlog) = backlogs.get_mut(&position) {
                 backlog.push(item.clone());
                 continue;
             }
@@ -232,7 +235,7 @@ impl MemoryReplica {
                 time: entry.time,
                 applied: entry.applied.clone(),
             });
-            effects.send(&effects.notify_observers(vec![entry]));
+            subscribers.send(&subscribers.notify_observers(vec![entry]));
         }
 
         committed.expect("a master applies it")
@@ -247,8 +250,8 @@ impl MemoryReplica {
         usize::try_from(self.id.0).expect("a small number") - 1
     }
 
-    /// Submits and accepts `key` for `minion`, and returns the ordinal that the minion was
-    /// assigned.
+    /// Submits and accepts `key` as the key of `minion`. Returns the minion's ordinal, the small
+    /// number by which the tables refer to it.
     pub fn enrol(&self, minion: &MinionId, key: &Identity) -> saltern_wire::Ordinal {
         let public_key = key.public_key();
         let submit = KeyCommand::Submit { minion: minion.clone(), public_key, source: None };
@@ -391,9 +394,9 @@ impl MemoryReplica {
         // Let other tasks run before the write completes, as they would in a real cluster.
         tokio::task::yield_now().await;
         let (fail, mut stalled) = {
-            let mut shared = self.shared.lock();
-            shared.proposed.push(command.clone());
-            (shared.fail.clone(), shared.stalled.subscribe())
+            let mut cluster = self.shared.lock();
+            cluster.proposed.push(command.clone());
+            (cluster.fail.clone(), cluster.stalled.subscribe())
         };
         stalled.wait_for(|stalled| !stalled).await.expect("the sender lives as long as the log");
         match fail {

@@ -30,9 +30,9 @@ pub trait Replica: Send + Sync + 'static {
     /// Subscribes to every log entry as it is applied. A subscriber that falls behind misses
     /// entries, and must catch up by reading the tables.
     fn subscribe(&self) -> broadcast::Receiver<Arc<AppliedEntry>>;
-    /// Subscribes to the applied log entries that have an effect which passes the filter. Other
+    /// Subscribes to the applied log entries that made a change which passes `_filter`. Other
     /// entries may be delivered too. This is meant for long-lived subscribers, which may fall
-    /// behind by the given number of entries.
+    /// behind by `_lag_max` entries.
     fn subscribe_to(
         &self,
         _filter: Filter,
@@ -50,8 +50,9 @@ pub trait Replica: Send + Sync + 'static {
     /// Returns the cluster's logical time, estimated from the last applied entry and this machine's
     /// monotonic clock.
     fn now(&self) -> LogicalTime;
-    /// Subscribes to notices of masters that quarantine themselves, each with the master's id and
-    /// the reason. Returns `None` if the implementation has no links between masters.
+    /// Subscribes to notices of masters that quarantine themselves (stop serving because they
+    /// cannot trust their own data), each with the master's id and the reason. Returns `None` if
+    /// the implementation has no links between masters.
     fn quarantined(&self) -> Option<broadcast::Receiver<(MasterId, String)>> {
         None
     }
@@ -71,7 +72,8 @@ pub trait Replica: Send + Sync + 'static {
     async fn confirm(&self, within: Duration) -> Result<LogIndex, ProposeError>;
     /// Writes a command to the log, and waits until this master has applied it.
     ///
-    /// Fails as [`Consensus::propose`] does.
+    /// Fails if there is no quorum, if the cluster is busy or out of disk space, or if this master
+    /// is stopping. After `Unknown`, the command may or may not have been written.
     async fn propose(&self, request: ProposeRequest) -> Result<Committed, ProposeError>;
 }
 

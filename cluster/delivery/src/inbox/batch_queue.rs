@@ -17,8 +17,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of bytes that a sender may add to batches per round, which is about a hundred
-/// ordinary returns. The largest part of a return has to wait for sixteen rounds.
+/// The number of bytes that a sender may add to batches in each round of the round robin. It fits
+/// about a hundred ordinary job returns. The largest possible part of a return has to save up for
+/// sixteen rounds.
 const QUANTUM_BYTES: usize = 16 * 1024;
 
 /// The limits on the size of a batch and on the number of batches in flight.
@@ -30,8 +31,8 @@ pub struct BatchLimits {
     pub bytes_max: usize,
     /// The maximum number of batches in flight.
     pub in_flight_max: usize,
-    /// The number of batches in flight from which the next batch must be at least half full to
-    /// start.
+    /// The number of batches in flight at or above which a new batch starts only if it is at least
+    /// half full.
     pub eager_max: usize,
 }
 
@@ -42,7 +43,7 @@ pub struct BatchQueue<T> {
     queues: BTreeMap<u32, SenderQueue<T>>,
     /// The senders that have queued items, in the order in which they will be served.
     rotation: VecDeque<u32>,
-    /// Whether the first sender in the rotation has received its quantum for this round.
+    /// Whether the first sender in the rotation has received its allowance of bytes for this round.
     quantum_granted: bool,
     len: usize,
     /// The total size of the queued items in bytes.
@@ -84,7 +85,13 @@ impl<T> BatchQueue<T> {
     }
 
     /// Removes and returns the next batch, which counts as in flight until the caller reports its
-    /// completion. Returns `None` if nothing is queued or too many batches are in flight.
+    /// completion.
+    ///
+    /// Senders share batches by deficit round robin: in its turn, a sender gets a fixed number of
+    /// bytes (a quantum) added to its credit, and spends that on its items.
+    ///
+    /// Returns `None` if nothing is queued or too many batches are in flight. Once `eager_max`
+    /// batches are in flight, another one starts only if it is at least half full.
     pub fn poll_batch(&mut self) -> Option<Vec<T>> {
         if self.in_flight >= self.bounds.in_flight_max
             || (self.in_flight >= self.bounds.eager_max && !self.is_half_full())
@@ -180,6 +187,8 @@ mod tests {
     #[test]
     fn lone_item_is_sent_at_once_and_a_burst_is_batched() {
         let mut batch_queue = BatchQueue::new(BOUNDS);
+
+        // The arguments of `push` are the sender, the item and its size in bytes.
         batch_queue.push(1, 'a', 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec!['a']));
 
@@ -197,6 +206,8 @@ mod tests {
         assert!(batch_queue.is_empty());
     }
 
+    /// Checks that once `eager_max` batches are in flight, the next one waits until it is half
+    /// full, in items or in bytes.
     #[test]
     fn small_batch_waits_while_two_are_in_flight_unless_half_full() {
         let mut batch_queue = BatchQueue::new(BatchLimits {
@@ -206,7 +217,8 @@ mod tests {
             eager_max: 2,
         });
 
-        // The first two items each become a batch at once.
+        // The first two items each become a batch at once. `push` takes a sender, an item and its
+        // size in bytes.
         for item in 0..2 {
             batch_queue.push(1, item, 1);
             assert_eq!(batch_queue.poll_batch(), Some(vec![item]));
@@ -221,7 +233,7 @@ mod tests {
         batch_queue.push(1, 5, 1);
         assert_eq!(batch_queue.poll_batch(), Some(vec![2, 3, 4, 5]));
         batch_queue.push(1, 6, 50);
-        assert_eq!(batch_queue.poll_batch(), Some(vec![6]), "half of its bytes");
+        assert_eq!(batch_queue.poll_batch(), Some(vec![6]), "50 bytes fill half a batch");
 
         // A small batch starts only when fewer than two are in flight.
         batch_queue.push(1, 7, 1);
@@ -233,7 +245,7 @@ mod tests {
         assert_eq!(
             batch_queue.poll_batch(),
             Some(vec![7]),
-            "nothing waits longer than for one of two"
+            "a small batch starts once only one is in flight"
         );
         assert_eq!((batch_queue.len(), batch_queue.bytes), (0, 0));
     }
@@ -253,6 +265,8 @@ mod tests {
         assert_eq!(batches, [vec!['a'], vec!['b'], vec!['c'], vec!['d']]);
     }
 
+    /// Checks that senders share batches fairly by bytes. In its turn, each sender may add
+    /// `QUANTUM_BYTES`.
     #[test]
     fn flooding_senders_do_not_delay_others() {
         const LARGE: usize = 256 * 1024;
@@ -304,6 +318,8 @@ mod tests {
         );
     }
 
+    /// Checks that batching keeps each sender's items in order and loses none. The large primes
+    /// only scatter the senders and the sizes.
     #[test]
     fn items_of_each_sender_stay_in_order() {
         let mut batch_queue = BatchQueue::new(BatchLimits {

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 /// below the size limit of an entry.
 const ACCEPTS_PER_ENTRY_MAX: usize = 4096;
 
-/// The maximum number of stamp updates for unchanged mine values in one log entry. At up to 180
-/// bytes each, they stay well below the size limit of an entry.
+/// The maximum number of updates in one log entry that only raise the stamp (version) of an
+/// unchanged mine value. At up to 180 bytes each, they stay well below the size limit of an entry.
 const AFFIRMS_PER_ENTRY_MAX: usize = 1024;
 
 /// A kind of item that the inbox writes to the log in batches.
@@ -90,12 +90,15 @@ impl BatchKind for Deliveries {
         matches!(item, Delivery::Part(..))
     }
 
-    /// Builds the command for a batch, right before it is proposed. An acceptance is omitted if the
-    /// batch holds the same minion's complete return for that job, which implies it.
+    /// Builds the log command for a batch of job acceptances and parts of returns. An acceptance is
+    /// omitted if the batch holds the same minion's complete return for that job, which implies it.
     fn command(items: Vec<Delivery>) -> Command {
         let mut accepted = Vec::new();
         let mut returns = Vec::new();
         let mut fully_returned = BTreeSet::new();
+
+        // An ordinal is the number that identifies an accepted minion. A return with only one part
+        // is complete.
         for item in items {
             match item {
                 Delivery::Accepted(jid, ordinal) => accepted.push((jid, ordinal)),
@@ -115,6 +118,7 @@ impl BatchKind for Deliveries {
             return Command::Job(JobCommand::Accept { accepted });
         }
 
+        // Tests can inject a crash or a pause here.
         fault_point!("return.commit.before");
         if accepted.is_empty() {
             return Command::Job(JobCommand::Record { returns });
@@ -151,8 +155,9 @@ impl BatchKind for Deliveries {
     }
 }
 
-/// The batch kind for new stamps of unchanged mine values. Each item carries the size of its value,
-/// because applying the new stamp rewrites the stored value.
+/// The batch kind for raising the stamps (versions) of mine values that minions reported again
+/// unchanged. Each item carries the size of its value, because applying the new stamp rewrites the
+/// stored value.
 pub(super) enum Affirms {}
 
 impl BatchKind for Affirms {

@@ -59,12 +59,13 @@ const QUEUE_MAX: usize = 16 * 1024;
 /// the log's fsyncs and the network busy, and low enough for batches to form.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// The number of entries in flight below which even a small batch is proposed at once. A trickle of
-/// items then waits for at most one entry to finish, and needs half as many entries.
+/// The number of log entries being written below which even a small batch of returns is proposed at
+/// once. A trickle of items then waits for at most one entry to finish, and needs half as many
+/// entries as if every free slot were used at once.
 const EAGER_ENTRIES_MAX: usize = 2;
 
-/// The bytes that each item is charged in addition to its body, for its names, its digest and its
-/// slot in a queue.
+/// The bytes that each queued item counts against the inbox's memory limit in addition to its body,
+/// for its names, its digest and its slot in a queue.
 const ITEM_OVERHEAD_BYTES: usize = 128;
 
 /// The time in milliseconds after which a minion should retry when the inbox is busy.
@@ -73,9 +74,9 @@ const RETRY_AFTER_MS: u64 = 250;
 /// The time in milliseconds after which a minion should retry when the cluster is out of disk
 /// space. It is long because an operator has to free some space first.
 const DISK_FULL_RETRY_AFTER_MS: u64 = 5_000;
-/// The maximum number of attempts to update only the stamp of an unchanged mine value. An attempt
-/// fails if another master writes the value meanwhile. After the last attempt, the full value is
-/// written.
+/// The maximum number of attempts to update only the stamp (version) of an unchanged mine value. An
+/// attempt fails if another master writes the value meanwhile. After the last attempt, the full
+/// value is written.
 const AFFIRM_ATTEMPTS: u32 = 3;
 
 /// A handle for writing minions' returns, job acceptances and mine values to the log in batches. It
@@ -89,14 +90,15 @@ pub struct Inbox {
     affirms: mpsc::Sender<QueuedItem<Affirms>>,
     /// The permits that limit concurrent proposals of changed mine values.
     reports: Arc<Semaphore>,
-    /// The memory budget, shared fairly among minions by ordinal.
+    /// The memory budget for queued items, shared fairly among minions, which are identified by
+    /// number.
     budget: FairBudget<u32>,
 }
 
 /// The minion on whose behalf an inbox call is made, and the call's deadline.
 #[derive(Debug, Clone, Copy)]
 pub struct InboxCaller {
-    /// The minion's ordinal.
+    /// The number that identifies the minion in the tables.
     pub ordinal: Ordinal,
     /// The time at which the minion stops waiting, on this master's monotonic clock.
     pub deadline: Duration,
@@ -140,6 +142,7 @@ impl Inbox {
         caller: InboxCaller,
         parts: Vec<ReturnPart>,
     ) -> Result<(Vec<ReturnVerdict>, LogIndex), CallError> {
+        // A deliberate bug, which tests switch on to prove that their checkers notice it.
         if planted::is(Planted::ReturnAckedBeforeCommit) {
             let inbox = self.clone();
             let early = vec![ReturnVerdict::Committed; parts.len()];
@@ -202,7 +205,8 @@ impl Inbox {
         let mut revision = self.replica.revision();
         let mut remaining = reports;
         for attempt in 0..=AFFIRM_ATTEMPTS {
-            // Sort the reports by what must be written. The last attempt writes full values.
+            // Sort the reports by what must be written. An affirmation is the small record that
+            // only raises a stamp. The last attempt writes full values.
             let mut unchanged = Vec::new();
             let mut changed = Vec::new();
             for report in remaining {
@@ -250,6 +254,7 @@ impl Inbox {
         caller: InboxCaller,
         reports: Vec<MineReport>,
     ) -> Result<LogIndex, CallError> {
+        // The queue serves only to split the reports into entries by their size in bytes (weight).
         let mut batch_queue = BatchQueue::new(REPORT_BOUNDS);
         for report in reports {
             let weight = weight_of(&report);
@@ -280,25 +285,25 @@ impl Inbox {
     /// Compares a minion's reported mine value with the one in this master's tables.
     fn compare(&self, ordinal: Ordinal, report: &MineReport) -> Result<MineComparison, CallError> {
         let minions = RoaringBitmap::from_iter([ordinal.0]);
-        let held = self
+        let stored = self
             .replica
             .tables()
             .mine(&minions, &report.function)
             .map_err(|error| unreadable_table_error(&error))?;
 
         // A deleted value is not listed, so deleting it again writes a harmless extra entry.
-        let Some(held) = held.first() else { return Ok(MineComparison::Changed) };
-        if held.stamp >= report.stamp {
+        let Some(stored) = stored.first() else { return Ok(MineComparison::Changed) };
+        if stored.stamp >= report.stamp {
             return Ok(MineComparison::Outdated);
         }
-        if Some(&held.value) != report.value.as_ref() {
+        if Some(&stored.value) != report.value.as_ref() {
             return Ok(MineComparison::Changed);
         }
 
         Ok(MineComparison::Unchanged(MineAffirmation {
             minion: ordinal,
             function: report.function.clone(),
-            held: held.stamp,
+            held: stored.stamp,
             stamp: report.stamp,
         }))
     }
@@ -338,21 +343,23 @@ impl Inbox {
         reservation: Arc<Reservation<u32>>,
         items: impl Iterator<Item = K::Item>,
     ) -> Result<(Vec<K::Verdict>, LogIndex), CallError> {
+        // The claim settles a race between the batching task, which proposes the items, and this
+        // caller, which may give up. The reservation holds the items' space in the inbox.
         let claim = Claim::new();
         let verdicts = async {
             // Queue all items before waiting for any, so that they can share a batch.
             let mut receivers = Vec::new();
             for item in items {
-                let (answer, receiver) = oneshot::channel();
-                let waiting = QueuedItem {
+                let (reply, receiver) = oneshot::channel();
+                let queued = QueuedItem {
                     item,
                     caller,
                     claim: claim.share(),
                     _reservation: Arc::clone(&reservation),
-                    reply: answer,
+                    reply,
                 };
 
-                queue.send(waiting).await.map_err(|_| CallError::Unknown)?;
+                queue.send(queued).await.map_err(|_| CallError::Unknown)?;
                 receivers.push(receiver);
             }
 
@@ -368,7 +375,7 @@ impl Inbox {
             Ok((verdicts, revision))
         };
 
-        // The claim shows whether the items can still be withdrawn after a timeout.
+        // After a timeout, withdraw the items if none of them was proposed yet.
         match tokio::time::timeout(self.time_left(caller), verdicts).await {
             Ok(outcome) => outcome,
             Err(_) if claim.give_up() => Err(deadline_expired(&self.rejections)),
@@ -377,8 +384,8 @@ impl Inbox {
     }
 }
 
-/// Counts a call whose deadline passed before anything was written, and returns the `Busy` error
-/// that makes the minion retry.
+/// Counts in `rejections` a minion's call whose deadline passed before anything was written.
+/// Returns the `Busy` error that makes the minion retry.
 pub fn deadline_expired(rejections: &RejectionLog) -> CallError {
     rejections.count_expired(Queue::Inbox);
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
@@ -386,9 +393,11 @@ pub fn deadline_expired(rejections: &RejectionLog) -> CallError {
 
 /// The result of comparing a reported mine value with the stored one.
 enum MineComparison {
-    /// The stored value has the same stamp or a newer one, so nothing needs to be written.
+    /// The stored value has the same stamp (version) or a newer one, so nothing needs to be
+    /// written.
     Outdated,
-    /// The same value is stored with an older stamp, so only the stamp needs to be written.
+    /// The same value is stored with an older stamp (version), so only the stamp needs to be
+    /// written.
     Unchanged(MineAffirmation),
     /// A different value is stored, or none.
     Changed,
@@ -568,7 +577,7 @@ impl Proposer {
             tracing::error!(
                 %revision,
                 count = has_own_verdict.len(),
-                "unexpected reply to a batch of returns"
+                "unexpected reply to a batch"
             );
             return Err(CallError::Unknown);
         };

@@ -30,7 +30,8 @@ fn start_inbox() -> InboxFixture {
 }
 
 impl InboxFixture {
-    /// Accepts a key for the minion `minion-<number>`, and returns its ordinal.
+    /// Accepts a key for the minion `minion-<number>`, and returns the number by which the tables
+    /// refer to that minion.
     fn enrol(&self, number: u8) -> Ordinal {
         let id = MinionId::new(format!("minion-{number}")).expect("an id");
         self.master.enrol(&id, &Identity::from_seed([100 + number; 32]))
@@ -111,6 +112,8 @@ fn return_parts(jid: JobId, text: &str) -> Vec<ReturnPart> {
     ReturnPart::split(jid, &outcome).expect("a small outcome")
 }
 
+/// Checks the inbox, which batches minions' returns into log entries, with many concurrent returns.
+/// Each caller must get its own verdicts, and each entry must stay within its limits.
 #[tokio::test(start_paused = true)]
 async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
     let fixture = start_inbox();
@@ -141,8 +144,8 @@ async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
             .map(|(ordinal, parts)| fixture.inbox.record(caller(*ordinal), parts.clone()));
         for ((ordinal, parts), outcome) in batch.iter().zip(futures::future::join_all(calls).await)
         {
-            let (recorded, revision) = outcome.expect("there is room");
-            assert_eq!(recorded.len(), parts.len(), "one verdict a part");
+            let (recorded, revision) = outcome.expect("the inbox has capacity");
+            assert_eq!(recorded.len(), parts.len(), "there is one result per part");
             assert!(revision <= fixture.master.replica().revision());
             verdicts.entry((*ordinal, parts[0].jid)).or_default().extend(recorded);
         }
@@ -152,7 +155,7 @@ async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
     assert_eq!(verdicts.len(), jobs.len() * minions.len());
     for ((ordinal, jid), recorded) in &verdicts {
         // Entries can overtake each other, so any part may be the one that completes a return.
-        let count = |expected| recorded.iter().filter(|found| **found == expected).count();
+        let count = |expected| recorded.iter().filter(|verdict| **verdict == expected).count();
         assert_eq!(count(ReturnVerdict::Committed), 1, "{ordinal} {jid}: {recorded:?}");
         assert_eq!(
             count(ReturnVerdict::Conflict)
@@ -182,7 +185,7 @@ async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
 
     assert!(
         entries.len() * 2 < total,
-        "{} entries for {total} parts are no batches",
+        "{} entries for {total} parts: too little batching",
         entries.len()
     );
 
@@ -202,6 +205,8 @@ async fn each_caller_gets_its_own_result_and_entries_respect_their_limits() {
     }
 }
 
+/// Checks that the inbox, which batches minions' returns into log entries, passes a failed proposal
+/// on to every caller in the batch, and works again afterwards.
 #[tokio::test(start_paused = true)]
 async fn failed_proposal_fails_all_its_callers_and_later_calls_succeed() {
     let fixture = start_inbox();
@@ -273,6 +278,9 @@ async fn call_over_capacity_is_rejected_until_capacity_is_freed() {
     assert_eq!(recorded, [ReturnVerdict::Committed]);
 }
 
+/// Checks which mine reports cause a proposal, and what is stored afterwards. A stamp is the
+/// version of a mine value. `report` takes the stamp's counter and the value, or `None` to delete
+/// it.
 #[tokio::test(start_paused = true)]
 async fn only_the_stamp_of_an_unchanged_mine_value_is_proposed() {
     let fixture = start_inbox();
@@ -319,9 +327,9 @@ async fn only_the_stamp_of_an_unchanged_mine_value_is_proposed() {
     }
 }
 
-/// Checks two races between masters. First, a delayed older mine value must not overwrite a newer
-/// value of which only the stamp was raised. Second, raising a stamp must not preserve a different
-/// value that another master wrote meanwhile.
+/// Checks two races between masters over a mine value and its stamp (version). First, a delayed
+/// older value must not overwrite a newer value of which only the stamp was raised. Second, raising
+/// a stamp must not preserve a different value that another master wrote meanwhile.
 #[tokio::test(start_paused = true)]
 async fn older_mine_value_never_overwrites_one_that_was_reported_again() {
     let masters = MemoryReplica::bootstrap(2);
@@ -385,6 +393,8 @@ async fn older_mine_value_never_overwrites_one_that_was_reported_again() {
     assert_eq!((stored(0), stored(1)), ((13, "new".into()), (13, "new".into())));
 }
 
+/// Checks what happens to returns whose deadline passes in the inbox (the queue in front of the
+/// log). Those that were not proposed yet fail as `Busy`, and never reach the log.
 #[tokio::test(start_paused = true)]
 async fn expired_queued_calls_fail_as_busy_and_are_never_proposed() {
     let fixture = start_inbox();
@@ -403,7 +413,7 @@ async fn expired_queued_calls_fail_as_busy_and_are_never_proposed() {
     let mut unknown = 0;
     let mut refused = 0;
     for outcome in outcomes {
-        match outcome.expect_err("nothing moves") {
+        match outcome.expect_err("the log is stalled") {
             CallError::Unknown => unknown += 1,
             CallError::Busy { .. } => refused += 1,
             other @ (CallError::NoQuorum | CallError::NotAccepted | CallError::Invalid(_)) => {
@@ -476,6 +486,9 @@ async fn a_flood_of_one_minion_does_not_hold_up_the_others() {
     // Their entry follows only the entries that were already in flight and the flooding minion's
     // current share. It does not wait for the hundred or so queued large returns.
     let entries = fixture.return_entry_sizes();
+
+    // Each entry is described by its number of items and its bytes. The others' entry is the first
+    // with several items that is smaller than two large returns.
     let small = |(items, bytes): &(usize, usize)| *items > 1 && *bytes < 256 * 1024 * 2;
     let position = entries.iter().position(small).expect("an entry with the others in it");
     assert!(
@@ -498,6 +511,8 @@ async fn call_to_a_stopped_inbox_fails_as_unknown() {
     );
 }
 
+/// Checks that job acceptances share log entries with returns, and that an acceptance is left out
+/// if the same entry holds that minion's return.
 #[tokio::test(start_paused = true)]
 async fn acceptances_are_batched_with_returns_and_omitted_if_implied() {
     let fixture = start_inbox();
@@ -550,7 +565,7 @@ async fn acceptances_are_batched_with_returns_and_omitted_if_implied() {
     assert_eq!(
         carried.iter().map(|(accepted, _)| accepted).sum::<usize>(),
         30,
-        "an answer says more"
+        "an acceptance is omitted if a return implies it"
     );
     assert!(carried.len() <= 4, "{carried:?}");
 }

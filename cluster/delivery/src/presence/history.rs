@@ -13,9 +13,9 @@ use std::sync::Arc;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-/// The number of presence transitions that are retained per minion. A flapping minion would fill
-/// any list overnight, and the last dozen are enough to show the problem. For ten thousand minions,
-/// they take a few megabytes.
+/// The number of connects, disconnects and moves between masters that are retained per minion. A
+/// flapping minion would fill any list overnight, and the last dozen are enough to show the
+/// problem. For ten thousand minions, they take a few megabytes.
 const STEPS_MAX: usize = 12;
 
 /// One change in a minion's presence, with the time at which this master observed it.
@@ -58,8 +58,8 @@ impl History {
         self.lock().0.get(minion).into_iter().flatten().copied().collect()
     }
 
-    /// Records presence changes until `cancel` is triggered. Drops the history of minions that are
-    /// no longer accepted.
+    /// Records when minions connect, move or disconnect, until `cancel` is triggered. Drops the
+    /// history of minions that are no longer accepted.
     pub async fn listen(
         self,
         presence: Presence,
@@ -77,12 +77,12 @@ impl History {
                 Ok(change) => {
                     let at = replica.now();
                     let tables = Arc::clone(replica.tables());
-                    let mut steps = self.lock();
-                    steps.note(&change, at);
+                    let mut histories = self.lock();
+                    histories.note(&change, at);
 
                     // More histories than accepted minions means that some keys were removed.
-                    if steps.0.len() as u64 > tables.counts().accepted {
-                        steps.forget(|minion| tables.ordinal_of(minion).is_some());
+                    if histories.0.len() as u64 > tables.counts().accepted {
+                        histories.forget(|minion| tables.ordinal_of(minion).is_some());
                     }
                 }
                 // Missed changes are absent from the history; later ones are recorded.

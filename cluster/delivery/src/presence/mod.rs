@@ -45,12 +45,13 @@ use tokio_util::task::TaskTracker;
 /// People do not notice this delay, and a mass reconnect costs only ten messages a second.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
-/// The interval at which a master sends a presence update even if nothing has changed. It is a
-/// third of [`table::SILENT_AFTER`].
+/// The interval at which a master reports its connected minions to the other masters even if
+/// nothing has changed. It is a third of [`table::SILENT_AFTER`], after which they consider it
+/// silent.
 pub const UPDATE_IDLE: Duration = Duration::from_secs(2);
 
-/// The number of idle intervals between two full lists of sessions, which is about a minute. Full
-/// lists repair errors that deltas cannot.
+/// The number of periodic updates after which a master sends its peers the full list of its
+/// connected minions, which is about once a minute. Full lists repair errors that deltas cannot.
 const FULL_SYNC_EVERY: u32 = 30;
 
 /// The timeout for sending a presence update to another master and receiving its response.
@@ -150,8 +151,8 @@ impl Presence {
         self.shared.table.lock().is_responsive(master, now)
     }
 
-    /// Sets the rate and burst at which this master can accept more minions. The other masters
-    /// receive the values with the next presence update.
+    /// Sets the rate and burst at which this master can accept new minion connections. The other
+    /// masters receive the values with the next presence update.
     pub fn set_attach_capacity(&self, capacity: AttachCapacity) {
         self.shared.table.lock().set_attach_capacity(capacity);
     }
@@ -174,8 +175,8 @@ impl Presence {
         self.shared.changes.subscribe()
     }
 
-    /// Applies a presence update that the mesh received from the master `from`, and returns the
-    /// response for that master.
+    /// Applies an update in which the master `from` reports which minions are connected to it, and
+    /// returns the response for that master.
     pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> PresenceAck {
         let now = self.now();
         let (ack, change) = self.shared.table.lock().handle_update(from, update, now);
@@ -184,8 +185,8 @@ impl Presence {
     }
 
     /// Records that a minion has attached to this master.
-    pub fn attach(&self, seat: AttachedMinion) {
-        let change = self.shared.table.lock().attach(seat);
+    pub fn attach(&self, session: AttachedMinion) {
+        let change = self.shared.table.lock().attach(session);
         self.queue_change(change);
         self.shared.wake.notify_one();
     }
@@ -218,9 +219,9 @@ impl Presence {
         self.shared.table.lock().agents_elsewhere(minion, now)
     }
 
-    /// Sends presence updates to the other masters and publishes changes to subscribers, until
-    /// `cancel` is triggered. Updates go out shortly after each change, and also at a fixed
-    /// interval.
+    /// Tells the other masters which minions are connected here (presence updates), and publishes
+    /// changes to subscribers, until `cancel` is triggered. Updates go out shortly after each
+    /// change, and also at a fixed interval.
     async fn run(self, channel: Arc<dyn PeerChannel>, cancel: CancellationToken) {
         let mut idle = tokio::time::interval(UPDATE_IDLE);
         idle.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -255,17 +256,19 @@ impl Presence {
                     self.refresh_peers();
                     self.shared.table.lock().peers_with_unsent_changes()
                 }
+
+                // Something has changed. Wait briefly, so that several changes share one update.
                 () = self.shared.wake.notified() => {
                     debounce.get_or_insert_with(|| Box::pin(tokio::time::sleep(DEBOUNCE)));
                     continue;
                 }
-                Some((to, heard)) = outcomes.next() => {
+                Some((to, ack)) = outcomes.next() => {
                     sending.remove(&to);
                     let mut table = self.shared.table.lock();
-                    table.handle_ack(to, heard);
+                    table.handle_ack(to, ack);
                     // Send the changes that arrived meanwhile. A master that did not respond waits
                     // for the next idle interval instead.
-                    if heard.is_some() && table.peers_with_unsent_changes().contains(&to) {
+                    if ack.is_some() && table.peers_with_unsent_changes().contains(&to) {
                         self.shared.wake.notify_one();
                     }
                     continue;

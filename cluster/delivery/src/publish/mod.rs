@@ -52,12 +52,13 @@ use tokio_util::task::TaskTracker;
 /// `offer_again_ms` determines when a job is due.
 const SWEEP_EVERY: Duration = Duration::from_millis(500);
 
-/// The maximum number of job offers in one sweep. Two thousand minions that all missed a fan-out
-/// frame get the job within a second, while a busy master's sessions still carry mostly replies.
+/// The maximum number of job offers in one periodic pass over the unaccepted jobs. Two thousand
+/// minions that all missed a broadcast get the job within a second, while a busy master's sessions
+/// still carry mostly replies.
 const OFFERS_PER_ROUND_MAX: u64 = 1_000;
 
-/// The maximum number of open jobs that one sweep examines, at about a microsecond each. Even the
-/// maximum number of open jobs is covered within three seconds.
+/// The maximum number of open jobs that one periodic pass examines for repeated offers, at about a
+/// microsecond each. Even the maximum number of open jobs is covered within three seconds.
 const JOBS_PER_ROUND_MAX: usize = 2_000;
 
 /// The lower bound on the setting `offer_again_ms`, in milliseconds. A busy minion needs this long
@@ -68,7 +69,7 @@ const OFFER_AGAIN_MS_MIN: u64 = 200;
 /// quorum, it checks every [`period::IDLE`].
 const QUORUM_EVERY: Duration = Duration::from_millis(100);
 
-/// The maximum lifetime of the key that encrypts fan-out frames.
+/// The maximum lifetime of the key that encrypts the broadcasts to minions.
 const REKEY_EVERY: Duration = Duration::from_secs(3600);
 
 /// The time that a newly admitted minion may need to subscribe to the fan-out. During this time,
@@ -101,14 +102,15 @@ struct PublishTask {
     publisher: SharedPublisher,
     sessions: Sessions,
     ledger: Ledger,
-    /// The ordinals of the attached minions that the ledger has already registered as new arrivals.
+    /// The attached minions that were already queued to be offered all open jobs, by number.
     registered: RoaringBitmap,
     newest_job: Option<JobId>,
     /// The sequence number of the last keepalive that was broadcast.
     sequence: u64,
     /// Whether this master had a quorum at the last check.
     has_quorum: bool,
-    /// Whether the fan-out key must be replaced once the pending log entries are handled.
+    /// Whether the key that encrypts broadcasts must be replaced once the pending log entries are
+    /// handled.
     rekey_due: bool,
 }
 
@@ -143,6 +145,9 @@ impl PublishTask {
             self.replica.subscribe_to(|effect| !matches!(effect, Effect::Mine { .. }), LAG_MAX);
         self.reload_from_tables();
 
+        // Four timers drive the periodic work. `sweep` repeats overdue job offers, and
+        // `quorum_check` notices a gained or lost quorum. `rekey` replaces the key of the
+        // broadcasts, and `keepalive` tells the minions that this master is alive.
         let mut sweep = pin!(period::next(&*self.clock, SWEEP_EVERY));
 
         let mut quorum_check = pin!(period::next(&*self.clock, QUORUM_EVERY));
@@ -158,6 +163,7 @@ impl PublishTask {
                     }
                 }
                 Some(ordinal) = admitted.recv() => self.handle_admitted(ordinal, &mut admitted),
+                // `self.keepalive()` sends a keepalive and returns the delay until the next one.
                 () = &mut keepalive => keepalive.set(tokio::time::sleep(self.keepalive())),
                 () = &mut quorum_check => {
                     if self.poll_quorum_change() {
@@ -217,13 +223,16 @@ impl PublishTask {
         true
     }
 
-    /// Acts on each effect of an applied log entry. It offers new jobs, removes accepted ones from
-    /// the ledger, and passes changes of keys, labels and the master list on to the sessions.
+    /// Acts on each change that an applied log entry made. It offers new jobs to minions, stops
+    /// offering accepted ones, and passes changes of minion keys, labels and the master list on to
+    /// the sessions.
     fn handle_entry(&mut self, entry: &AppliedEntry) {
         let now = self.clock.monotonic();
         for effect in &entry.effects {
             match effect {
                 Effect::JobOpened { job, jid } => self.handle_opened(*jid, job, entry.time),
+                // The ledger tracks which minions still need an offer. `settle` removes a minion
+                // from it.
                 Effect::JobAccepted { accepted } => {
                     for (jid, ordinal) in accepted {
                         self.ledger.settle(*jid, *ordinal, now);
@@ -249,7 +258,10 @@ impl PublishTask {
                     self.rekey_due = true;
                 }
                 Effect::Files { .. } => {}
+
+                // These minions of a batch or a deployment may now run the job.
                 Effect::Released { jid, ordinals } => self.handle_released(*jid, ordinals),
+                // A minion's grains or labels have changed.
                 Effect::Facts { minion } => {
                     if let Some(ordinal) = self.replica.tables().ordinal_of(minion) {
                         self.send_labels(ordinal);
@@ -266,6 +278,7 @@ impl PublishTask {
     fn handle_key(&mut self, record: &KeyRecord, deleted: bool) {
         let status = match record.state {
             _ if deleted => KeyStatus::Deleted,
+            // The first `Rejected` arm is a deliberate bug that tests can switch on.
             KeyState::Rejected if planted::is(Planted::RejectedKeyServed) => return,
             KeyState::Rejected => KeyStatus::Rejected,
             KeyState::Denied => KeyStatus::Denied,
@@ -289,13 +302,13 @@ impl PublishTask {
         self.rekey_due |= record.ordinal.is_some();
     }
 
-    /// Offers a newly opened job to its targets that are attached to this master, through the
-    /// fan-out or through their sessions. Adds the job to the ledger, so that it is offered again
-    /// if necessary.
+    /// Offers a newly opened job to its targets that are attached to this master, by broadcast or
+    /// through their sessions. Also schedules the job to be offered again to minions that do not
+    /// accept it.
     fn handle_opened(&mut self, jid: JobId, signed: &Signed<Job>, opened: LogicalTime) {
         // Read the waiting minions from the tables, which may be ahead of this effect. That skips
-        // minions that have already accepted through another master. The fallback is an injected
-        // test bug.
+        // minions that have already accepted through another master. The fallback applies only if a
+        // test has planted the bug of publishing a job before it is committed.
         let uncommitted_job =
             || signed.decode_unverified().ok().filter(|_| planted::is(Planted::FanOutBeforeCommit));
         let waiting = self
@@ -326,7 +339,8 @@ impl PublishTask {
         self.ledger.open(jid, waiting.clone(), opened, job.expires(), now + self.reoffer_delay());
         let Some(offer) = self.offer_of(signed, job.expires()) else { return };
 
-        // Use the fan-out if the job targets enough of the attached minions.
+        // Use the fan-out, the socket that broadcasts to all minions, if the job targets enough of
+        // the attached ones. A fault point lets tests inject a crash or a pause.
         fault_point!("publish.before");
         let roster = self.sessions.roster();
         let route = route(roster.count_of(&waiting), roster.counts().accepted);
@@ -339,9 +353,9 @@ impl PublishTask {
             || roster.without_fanout() | roster.admitted_since(now.saturating_sub(SUBSCRIBE_GRACE));
         let minions = if was_broadcast { waiting & unsubscribed() } else { waiting };
         let message = Arc::new(ToMinion::Offer(offer));
-        for (seat, send_queue) in roster.targeted(&minions) {
-            // A job is not meant for a minion whose incarnation is newer than the job.
-            if seat.enrolled <= opened {
+        for (admission, send_queue) in roster.targeted(&minions) {
+            // A job is not meant for a minion that was enrolled after the job was opened.
+            if admission.enrolled <= opened {
                 send_queue.offer(Arc::clone(&message), now);
             }
         }
@@ -361,8 +375,8 @@ impl PublishTask {
         self.offer(&DueOffer { jid, opened: offers.opened, minions });
     }
 
-    /// Builds an offer of the job that is valid until the cluster time `until`. Returns `None` if
-    /// that time has passed.
+    /// Builds the message that offers the job `signed` to a minion, valid until the cluster time
+    /// `until`. Returns `None` if that time has passed.
     fn offer_of(&self, signed: &Signed<Job>, until: LogicalTime) -> Option<Offer> {
         let remaining = until.since(self.replica.now());
         let remaining_ms = cast::millis(remaining);
@@ -388,8 +402,9 @@ impl PublishTask {
         for (until, group) in offers.groups {
             let Some(offer) = self.offer_of(&signed, until) else { continue };
             let message = Arc::new(ToMinion::Offer(offer));
-            for (seat, send_queue) in self.sessions.roster().targeted(&(group & &due.minions)) {
-                if seat.enrolled <= due.opened {
+            for (admission, send_queue) in self.sessions.roster().targeted(&(group & &due.minions))
+            {
+                if admission.enrolled <= due.opened {
                     send_queue.offer(Arc::clone(&message), now);
                 }
             }
@@ -447,7 +462,7 @@ impl PublishTask {
         )
     }
 
-    /// Returns the current time and the limits for one pass over the ledger.
+    /// Returns the current time and the limits for one pass over the unaccepted jobs.
     fn round(&self) -> OfferRound {
         OfferRound {
             time: self.replica.now(),
@@ -478,8 +493,8 @@ impl PublishTask {
         }
     }
 
-    /// Checks the keys of all sessions again, and rebuilds the ledger from the tables. This runs at
-    /// start-up and whenever effects were missed.
+    /// Checks the minion keys of all sessions again, and rebuilds the record of unaccepted jobs
+    /// from the tables. This runs at start-up and whenever applied log entries were missed.
     fn reload_from_tables(&mut self) {
         self.sessions.verify_all();
         match self.read_ledger() {
@@ -492,7 +507,8 @@ impl PublishTask {
         self.sweep();
     }
 
-    /// Builds a ledger of all open jobs from the tables, with every job due to be offered at once.
+    /// Reads all open jobs from the tables, with the minions that have yet to accept them. Every
+    /// job is due to be offered at once.
     fn read_ledger(&mut self) -> Result<Ledger, StoreError> {
         let tables = self.replica.tables();
         let mut ledger = Ledger::default();
@@ -557,8 +573,8 @@ impl PublishTask {
     fn current_keepalive(&self, sequence: u64) -> Option<Keepalive> {
         let tables = self.replica.tables();
         let cluster = tables.cluster()?;
-        let held = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
-        let master_list = held.map_or((0, 0), |held| (held.generation, held.version));
+        let list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
+        let master_list = list.map_or((0, 0), |list| (list.generation, list.version));
         let window = self.sessions.reconnect_window();
         let window_ms = cast::millis(window);
 

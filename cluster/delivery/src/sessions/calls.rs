@@ -35,7 +35,7 @@ const PARTS_MAX: usize = RETURN_BYTES_MAX / RETURN_PART_BYTES_MAX + 1;
 pub struct Caller<'a> {
     /// The minion's id.
     pub(crate) minion: &'a MinionId,
-    /// The minion's ordinal.
+    /// The number that identifies the minion in the tables.
     pub(crate) ordinal: Ordinal,
     /// The minion's incarnation, which changes when its data directory is recreated.
     pub(crate) incarnation: u64,
@@ -89,7 +89,8 @@ const RETURN_COST_BYTES: usize = 4 * 1024;
 /// session to 250 a second.
 const STRAY_UNITS: usize = 8;
 
-/// Returns the extra rate-limit units for those `parts` of returns whose job is not open.
+/// Returns the extra rate-limit units that a session is charged for those `parts` of returns whose
+/// job is not open.
 pub(crate) fn cost_of_strays(shared: &SessionsState, parts: &[ReturnPart]) -> u32 {
     let strays = shared.replica.tables().count_closed(parts.iter().map(|part| &part.jid));
     cast::saturating::<u32>(strays * STRAY_UNITS)
@@ -123,6 +124,7 @@ pub(crate) async fn execute_call(
     call: Call,
 ) -> Result<(CallResponse, LogIndex), CallError> {
     match call {
+        // The minion confirms that it has received these jobs.
         Call::Accept(jobs) => {
             check_item_count(jobs.len(), "jobs")?;
             shared
@@ -131,12 +133,16 @@ pub(crate) async fn execute_call(
                 .await
                 .map(|revision| (CallResponse::Done, revision))
         }
+
+        // The minion asks whether it may start a job for which it has to wait its turn.
         Call::ClaimSlot(jid) => claim_slot(shared, caller, jid).await,
         Call::Return(parts) => {
             check_parts(&parts)?;
             let (recorded, revision) = shared.inbox.record(caller.inbox_caller(), parts).await?;
             Ok((CallResponse::Recorded(recorded), revision))
         }
+
+        // The minion reports its grains.
         Call::Facts(facts) => {
             report_facts(shared, caller, facts).await.map(|revision| (CallResponse::Done, revision))
         }
@@ -153,7 +159,9 @@ pub(crate) async fn execute_call(
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),
         )),
+        // The minion fetches a plan, the stored result of a dry run.
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
+        // The minion has started, and asks for its `startup_states` to be run.
         Call::Startup(agent, startup) => {
             super::states::startup(shared, caller, agent, startup).await
         }
@@ -177,8 +185,8 @@ pub(crate) async fn execute_call(
     }
 }
 
-/// Commits the minion's acceptance of a batched job, and returns whether the minion holds a slot to
-/// run it after that log entry.
+/// Commits the minion's acceptance of a batched job. Returns whether, after that log entry, the
+/// minion is among those that may run the job now.
 async fn claim_slot(
     shared: &SessionsState,
     caller: &Caller<'_>,
@@ -271,8 +279,9 @@ fn check_facts(facts: &Map) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Writes a minion's grains to the log, unless the tables already hold the same grains, version and
-/// incarnation. Returns a log index at which the grains are stored.
+/// Writes a minion's grains (`facts`) to the log, unless the tables already hold the same grains,
+/// version and incarnation. The incarnation is the id of the minion's data directory. Returns a log
+/// index at which the grains are stored.
 ///
 /// Fails with `Invalid` if the grains are too large or nested too deeply, and with another
 /// `CallError` if they cannot be written before the caller's deadline.
@@ -334,16 +343,17 @@ mod tests {
             (0..=VALUE_DEPTH_MAX).fold(saltern_wire::Value::Null, |inner, _| vec![inner].into());
         let stamp = MineStamp { incarnation: 1, counter: 1 };
         let report = MineReport { function: "f".into(), value: Some(deep.clone()), stamp };
-        let Err(CallError::Invalid(cause)) = check_reports(&[report]) else {
-            panic!("it was taken")
+        let Err(CallError::Invalid(reason)) = check_reports(&[report]) else {
+            panic!("the deeply nested mine value was accepted")
         };
 
-        assert!(cause.contains("the mine value of f: a value nests deeper than 64"), "{cause}");
-        let Err(CallError::Invalid(cause)) = check_facts(&Map::from_iter([("a".to_owned(), deep)]))
+        assert!(reason.contains("the mine value of f: a value nests deeper than 64"), "{reason}");
+        let Err(CallError::Invalid(reason)) =
+            check_facts(&Map::from_iter([("a".to_owned(), deep)]))
         else {
-            panic!("taken")
+            panic!("the deeply nested grains were accepted")
         };
-        assert!(cause.contains("the grains: a value nests deeper than 64"), "{cause}");
+        assert!(reason.contains("the grains: a value nests deeper than 64"), "{reason}");
     }
 
     #[test]

@@ -15,9 +15,9 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::session::ToMinion;
 use std::sync::Arc;
 
-/// Compares `agent` with the `others` that use the same key, and returns whether it ran at the same
-/// time as any of them. Also notifies `agent`, through `send_queue`, of each one that it is unaware
-/// of.
+/// Compares the minion process `agent` with the `others` that use the same minion key. Returns
+/// whether it ran at the same time as any of them, which means that the machine was cloned. Also
+/// notifies `agent`, through `send_queue`, of each other process that it is unaware of.
 pub(super) fn compare<'a>(
     agent: &AgentReport,
     others: impl Iterator<Item = &'a AgentReport>,

@@ -74,8 +74,8 @@ mod tests {
         assert!(dispatched.is_new(a, to, second));
         assert!(!dispatched.is_new(a, to, 2 * second));
         assert!(dispatched.is_new(b, to, 2 * second));
-        assert!(dispatched.is_new(a, None, 3 * second), "elsewhere: another wish");
+        assert!(dispatched.is_new(a, None, 3 * second), "another destination is a new request");
         assert!(!dispatched.is_new(a, None, 12 * second));
-        assert!(dispatched.is_new(a, None, 13 * second), "it did not go: it may be asked again");
+        assert!(dispatched.is_new(a, None, 13 * second), "the suppression has expired");
     }
 }

@@ -12,8 +12,9 @@ use saltern_wire::crypto::PublicKey;
 use saltern_wire::enrolment::{EnrolmentCommand, EnrolmentProof, PROOFS_MAX};
 use saltern_wire::session::ToMinion;
 
-/// Proposes to accept the minion's key if one of `proofs` is valid. If no majority is available to
-/// decide, ends the session so that the minion tries again.
+/// Proposes to accept the minion's key if one of `proofs` shows that it has a valid enrolment token
+/// or matching `autosign_grains`. If no majority is available to decide, ends the session through
+/// `queue`, so that the minion tries again.
 pub(super) async fn redeem(
     shared: &SessionsState,
     minion: &MinionId,

@@ -19,7 +19,8 @@ use tokio::sync::watch;
 /// rate-limited session, it is shorter than a minion waits for a pong.
 const PRIORITY_MAX: Duration = Duration::from_secs(2);
 
-/// The minimum time between the starts of two periods of failover priority.
+/// The minimum time between the starts of two periods in which returns are held back in favour of
+/// minions that fail over.
 const COOLDOWN: Duration = Duration::from_secs(40);
 
 /// The minimum number of minions that must fail over for returns to be held back.
@@ -48,8 +49,8 @@ impl Default for FailoverPriority {
 }
 
 impl FailoverPriority {
-    /// Turns failover priority on after `notified` minions were told to fail over. Does nothing if
-    /// they are too few, or if the last period of priority began too recently.
+    /// Starts holding back returns, after `notified` minions were told to fail over to this master.
+    /// Does nothing if they are too few, or if the last such period began too recently.
     pub fn begin(&self, notified: usize, now: Duration) {
         let mut state = self.state.lock();
         if notified < MINIONS_MIN
@@ -61,28 +62,30 @@ impl FailoverPriority {
         self.on.send_replace(true);
     }
 
-    /// Records that a standby session has become a primary one. Turns the priority off after the
+    /// Records that a minion has failed over to this master. Stops holding back returns after the
     /// last expected minion.
     pub(crate) fn handle_promoted(&self) {
         let mut state = self.state.lock();
         state.missing = state.missing.saturating_sub(1);
         if state.missing == 0 {
-            self.on.send_if_modified(|on| std::mem::take(on));
+            self.on.send_if_modified(std::mem::take);
         }
     }
 
-    /// Returns whether failover priority is in effect at the monotonic time `now`.
+    /// Returns whether returns are being held back in favour of failovers at the monotonic time
+    /// `now`.
     pub(crate) fn is_on(&self, now: Duration) -> bool {
         *self.on.borrow()
             && self.state.lock().began.is_some_and(|began| now.saturating_sub(began) < PRIORITY_MAX)
     }
 
-    /// Waits until failover priority ends. If it is still on after [`PRIORITY_MAX`], turns it off.
+    /// Waits until returns are no longer held back in favour of failovers. If they still are after
+    /// [`PRIORITY_MAX`], ends that period.
     pub async fn wait_until_off(&self) {
         let mut on = self.on.subscribe();
         // `self` owns the sender, so it outlives every waiter.
         if tokio::time::timeout(PRIORITY_MAX, on.wait_for(|on| !on)).await.is_err() {
-            self.on.send_if_modified(|on| std::mem::take(on));
+            self.on.send_if_modified(std::mem::take);
         }
     }
 }
@@ -96,7 +99,7 @@ mod tests {
         let failover_priority = FailoverPriority::default();
         let at = Duration::from_secs;
         failover_priority.begin(MINIONS_MIN - 1, at(1));
-        assert!(!failover_priority.is_on(at(1)), "a few need no room");
+        assert!(!failover_priority.is_on(at(1)), "too few minions fail over");
 
         // The priority lasts until the last minion arrives or the time limit passes.
         failover_priority.begin(MINIONS_MIN, at(1));
@@ -105,7 +108,7 @@ mod tests {
             assert!(failover_priority.is_on(at(2)));
         }
 
-        assert!(!failover_priority.is_on(at(1) + PRIORITY_MAX), "some do not come");
+        assert!(!failover_priority.is_on(at(1) + PRIORITY_MAX), "the time limit has passed");
         failover_priority.handle_promoted();
         assert!(!failover_priority.is_on(at(2)));
 

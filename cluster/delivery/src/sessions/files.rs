@@ -44,7 +44,7 @@ pub(super) async fn answer(
         .await
         .map_err(|_| deadline_expired(&shared.rejections))?
     {
-        Ok(answer) => Ok(answer),
+        Ok(response) => Ok(response),
         Err(ServeError::Invalid(cause)) => Err(CallError::Invalid(cause)),
         Err(ServeError::TryAnotherMaster(cause)) => {
             tracing::debug!(
@@ -53,6 +53,8 @@ pub(super) async fn answer(
                 "a minion is sent to another master for its files"
             );
 
+            // Ask the minion to move to any other master (`to: None`), because this one cannot
+            // serve it.
             if let Some(session) = shared.roster.by_ordinal(caller.ordinal) {
                 let message = ToMinion::Move {
                     to: None,

@@ -15,11 +15,12 @@ use tokio::sync::{mpsc, oneshot};
 /// The delay before retrying after a majority failed to sign.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The number of requests in one batch that indicates that a fleet of minions is starting.
+/// The number of requests for a proof of the newest master list that, when signed together,
+/// indicates that a fleet of minions is starting.
 const LARGE_BATCH: usize = 8;
 
-/// The delay after signing a large batch, during which more requests accumulate. Each signature
-/// costs the masters as much as many handshakes.
+/// The delay after signing many minions' requests for a proof at once, during which more requests
+/// accumulate. Each signature costs the masters as much as many handshakes.
 const LARGE_BATCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// A minion's nonce, with the channel on which its proof is returned.
@@ -45,8 +46,9 @@ impl Prover {
     }
 }
 
-/// Serves proof requests in batches, with one signature per batch, until the channel closes. A
-/// batch that no majority signs is retried.
+/// Serves minions' requests for a proof of which master list is the newest, until the channel
+/// closes. All waiting requests share one signature by a majority of the masters, which is retried
+/// if it fails.
 async fn serve_proofs(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<ProofRequest>) {
     let mut batch: Vec<ProofRequest> = Vec::new();
     loop {
@@ -70,7 +72,8 @@ async fn serve_proofs(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Pro
             continue;
         }
 
-        // Sign the root of a hash tree of all nonces, and give each minion its path in the tree.
+        // Each request has a random nonce, which shows the minion that the proof is recent. Sign
+        // the root of a hash tree of all nonces, and give each minion its path in the tree.
         let tree = NonceTree::new(&batch.iter().map(|(nonce, _)| *nonce).collect::<Vec<_>>());
         match sign(&*replica, &tree).await {
             Ok(newest) => {

@@ -18,11 +18,12 @@ use saltern_wire::session::{Call, CallError};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The number of unknown keys that may be submitted per second, from all sources together. Each
-/// costs a log entry. The rate allows for a rack that is switched on, but not for a flood.
+/// The number of unknown minion keys that may be submitted per second, from all addresses together.
+/// Each costs a log entry. The rate allows for a rack that is switched on, but not for a flood.
 const STRANGERS_PER_SECOND: u32 = 200;
 
-/// The number of unknown keys that may be submitted in one burst, from all sources together.
+/// The number of unknown minion keys that may be submitted in one burst, from all addresses
+/// together.
 const STRANGERS_BURST: u32 = 500;
 
 /// The number of unknown keys that one address may submit per second. It is half of the total rate,
@@ -36,15 +37,16 @@ const SOURCE_BURST: u32 = 250;
 /// The maximum number of source addresses whose key submissions are tracked.
 const SOURCES_MAX: usize = 8192;
 
-/// The sustained number of attach attempts per second that one key may make. A minion's own
-/// back-off is slower than this after two attempts.
+/// The sustained number of attempts per second to open a session with one minion key. A minion's
+/// own back-off is slower than this after two attempts.
 const ATTACHES_PER_SECOND: u32 = 1;
 
-/// The number of attach attempts that one key may make in a burst. It allows for masters that
-/// restart one after another.
+/// The number of attempts to open a session that one minion key may make in a burst. It allows for
+/// masters that restart one after another.
 const ATTACHES_BURST: u32 = 30;
 
-/// The maximum number of keys whose attach attempts are tracked. It equals the limit on sessions.
+/// The maximum number of minion keys whose attempts to open a session are tracked. It equals the
+/// limit on sessions.
 const KEYS_MAX: usize = 20_000;
 
 /// The rate limit of one session, in units of [`super::calls::cost_of`] per second. A minion that
@@ -70,7 +72,8 @@ const MINE_RETRY_AFTER_MS: u64 = 5_000;
 /// operators.
 const FLOOD_AFTER: Duration = Duration::from_secs(5);
 
-/// The rate limits on attach attempts and on new keys, which all sessions of a master share.
+/// The rate limits on attempts to open a session and on new minion keys, which all sessions of a
+/// master share.
 pub struct AttachLimits {
     strangers: Bucket,
     sources: Buckets<String>,
@@ -91,7 +94,8 @@ impl AttachLimits {
         }
     }
 
-    /// Counts an attach attempt by `key`, and returns whether it is within the rate limit.
+    /// Counts an attempt to open a session with the minion key `key`, and returns whether it is
+    /// within the rate limit.
     pub fn attach(&mut self, key: PublicKey, now: Duration) -> bool {
         self.attaches.take(key, now)
     }
@@ -104,7 +108,8 @@ impl AttachLimits {
 }
 
 /// Returns the reason why an unknown key for `minion` must not be submitted, or `None` if it may
-/// be. Either the id has too many denied keys, or too many keys are pending.
+/// be. Either the id has too many denied keys, or too many keys are pending. `network` is the
+/// minion's source network, under which pending keys are counted.
 ///
 /// The state machine would reject such a key anyway. Checking here saves a log entry per attempt,
 /// which matters because anyone can generate keys for free.

@@ -89,8 +89,9 @@ fn read(
     tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)
 }
 
-/// Runs `work` on a matching worker with a fresh budget of steps, and charges the steps used to the
-/// caller. Fails with `Busy` if no result is available by the caller's deadline.
+/// Runs `work` on one of the threads that match targets, with a fresh budget of matching steps.
+/// Charges the steps used to the caller's rate limit. Fails with `Busy` if no result is available
+/// by the caller's deadline.
 async fn within_budget<T: Send + 'static>(
     shared: &SessionsState,
     caller: &Caller<'_>,

@@ -87,16 +87,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The factor by which the handshake timeout is extended for each later message of a minion that
-/// has passed the attach queue.
+/// The factor by which the handshake timeout is extended for each later message of a minion, once
+/// the rate limit on new connections has let it through.
 const ADMITTED_TIMEOUT_FACTOR: u32 = 2;
 
 /// The maximum number of concurrent handshakes.
 ///
 /// A real handshake takes only about 0.3 ms of one core, so the limit is aimed at peers that stay
 /// silent for [`HANDSHAKE_TIMEOUT_MS`]. It is slightly above the ZMTP proxy's limit on
-/// unauthenticated connections ([`saltern_pubsub::zmq::ConnectionLimits::UNAUTHENTICATED_MAX`]). That
-/// limit should be reached first, because the proxy is fair between sources and a semaphore is not.
+/// unauthenticated connections ([`saltern_pubsub::zmq::ConnectionLimits::UNAUTHENTICATED_MAX`]).
+/// That limit should be reached first, because the proxy is fair between sources and a semaphore is
+/// not.
 const HANDSHAKES_MAX: usize = 4200;
 
 /// The maximum number of sessions on one master. A process usually runs out of file descriptors
@@ -124,11 +125,12 @@ const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
 /// long at a master that is cut off.
 const CONFIRM_WITHOUT_CONTACT_WITHIN: Duration = Duration::from_secs(1);
 
-/// The time in milliseconds after which a minion may retry a standby session that this master had
-/// no capacity for.
+/// The time in milliseconds after which a minion may retry a standby session (a spare connection
+/// for failover) that this master had no capacity for.
 const STANDBY_RETRY_AFTER_MS: u64 = 60_000;
 
-/// The message with which a standby session is rejected for lack of capacity.
+/// The message with which a minion's standby session (a spare connection for failover) is rejected
+/// for lack of capacity.
 const NO_STANDBY: &str = "this master keeps its places for minions that work through it";
 
 /// The time in milliseconds after which a minion should retry if this master cannot serve it now.
@@ -148,7 +150,8 @@ pub struct SessionsDependencies {
     pub presence: Presence,
     /// The inbox that writes minions' returns to the log.
     pub inbox: Inbox,
-    /// The server of the state tree's files, or `None` for a replica without a mesh.
+    /// The server of the state tree's files, or `None` for a replica that has no links to other
+    /// masters.
     pub file_server: Option<FileServer>,
     /// The pillar renderer, or `None` for a replica that has no files.
     pub pillar: Option<Pillars>,
@@ -158,8 +161,9 @@ pub struct SessionsDependencies {
     pub connections_max: u64,
 }
 
-/// A shared handle to the fan-out publisher. Sessions use it to grant and revoke access, and the
-/// publishing task uses it to broadcast and to replace the key.
+/// A shared handle to the socket that broadcasts to all minions (the fan-out). Sessions use it to
+/// grant and revoke access, and the publishing task uses it to broadcast and to replace the
+/// encryption key.
 #[derive(Clone)]
 pub struct SharedPublisher(Arc<Mutex<Publisher>>);
 
@@ -232,7 +236,7 @@ impl Sessions {
     /// Starts accepting minions on `listener`. Triggering `cancel` stops that and ends every
     /// session. All spawned tasks are tracked by `tasks`.
     pub fn start(
-        parts: SessionsDependencies,
+        dependencies: SessionsDependencies,
         listener: Box<dyn Listener>,
         tasks: &TaskTracker,
         cancel: CancellationToken,
@@ -248,13 +252,13 @@ impl Sessions {
             pillar,
             rejections,
             connections_max,
-        } = parts;
+        } = dependencies;
 
-        let (seated, admitted_receiver) = mpsc::channel(ADMITTED_QUEUE_MAX);
+        let (admitted_sender, admitted_receiver) = mpsc::channel(ADMITTED_QUEUE_MAX);
         let (confirmations, confirmation_requests) = mpsc::channel(HANDSHAKES_MAX);
 
-        // Start the background tasks: quorum confirmation, the attach rate, freshness proofs and
-        // flow control.
+        // Start the background tasks: quorum confirmation, control of the connection rate, proofs
+        // of the newest master list, and flow control for returns.
         tasks.spawn(run_confirmations(Arc::clone(&replica), confirmation_requests, cancel.clone()));
 
         let limits = Mutex::new(AttachLimits::new(io.clock.monotonic()));
@@ -269,8 +273,9 @@ impl Sessions {
         let stopping = cancel.clone();
         tasks.spawn(async move { stopping.run_until_cancelled(proving).await });
 
-        let credit = FlowControl::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
-        tasks.spawn(credit.clone().run(cancel.clone()));
+        let flow_control =
+            FlowControl::new(Arc::clone(&replica), Arc::clone(&io.clock), inbox.clone());
+        tasks.spawn(flow_control.clone().run(cancel.clone()));
 
         let shared = Arc::new(SessionsState {
             had_quorum_contact: AtomicBool::new(replica.quorum().fresh),
@@ -284,13 +289,13 @@ impl Sessions {
             inbox,
             file_server,
             pillar,
-            credit,
+            credit: flow_control,
             roster: Roster::default(),
             rejections,
             limits,
             queue,
             facts: Semaphore::new(FACTS_IN_FLIGHT_MAX),
-            admitted: seated,
+            admitted: admitted_sender,
             confirmations,
             credentials,
             next_session_id: AtomicU64::new(1),
@@ -302,9 +307,8 @@ impl Sessions {
             capacity: connections_max.min(SESSIONS_MAX),
         });
 
-        let seated = Arc::new(Mutex::new(Some(admitted_receiver)));
-        let sessions =
-            Self { shared: Arc::clone(&shared), address: listener.address(), admitted: seated };
+        let admitted = Arc::new(Mutex::new(Some(admitted_receiver)));
+        let sessions = Self { shared: Arc::clone(&shared), address: listener.address(), admitted };
         tasks.spawn(accept_connections(shared, listener, tasks.clone(), cancel));
         sessions
     }
@@ -348,7 +352,8 @@ impl Sessions {
         self.shared.queue.read()
     }
 
-    /// Returns the flow control that paces how fast minions drain their outboxes.
+    /// Returns the flow control that paces how fast minions send the returns that they have stored
+    /// on disk.
     pub fn credit(&self) -> &FlowControl {
         &self.shared.credit
     }
@@ -358,8 +363,8 @@ impl Sessions {
         &self.shared.rejections
     }
 
-    /// Takes the receiver for the ordinals of newly admitted minions, which must be offered their
-    /// open jobs. Returns `None` after the first call.
+    /// Takes the receiver for the numbers of minions whose sessions have just started, and which
+    /// must be offered their open jobs. Returns `None` after the first call.
     pub(crate) fn take_admitted(&self) -> Option<mpsc::Receiver<Ordinal>> {
         self.admitted.lock().take()
     }
@@ -437,7 +442,8 @@ impl SessionsState {
         Ok(key_status::status_in_records(&tables.denied_of(minion)?, key))
     }
 
-    /// Revokes the fan-out access and the presence of a session that was removed from the roster.
+    /// Cleans up after a session that was removed from the session table. Revokes its access to
+    /// broadcasts, and records that its minion is no longer connected here.
     pub(crate) fn release(&self, session: &Session) {
         if let Some(seat) = session.seat {
             self.publisher.lock().revoke(seat.capability);
@@ -487,7 +493,8 @@ impl SessionsState {
             Ok(Some(KeyStatus::Accepted { .. }))
         );
 
-        // A standby session needs an accepted key and spare capacity.
+        // A standby session is a spare that a minion of another master keeps here for failover. It
+        // needs an accepted key and spare capacity.
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
@@ -507,8 +514,9 @@ impl SessionsState {
         Ok(())
     }
 
-    /// Ends excess standby sessions to free capacity for primary sessions. Standbys whose primary
-    /// master is `spared` are ended last, because they are about to be needed.
+    /// Ends excess standby sessions (minions' spare connections for failover) to free capacity for
+    /// primary sessions. Standbys whose primary master is `spared` are ended last, because they are
+    /// about to be needed.
     pub(crate) fn shed_standbys(&self, spared: Option<MasterId>) {
         let excess = standby::excess(self.roster.counts(), self.capacity);
         self.roster.dismiss_standbys(excess, spared, STANDBY_RETRY_AFTER_MS);
@@ -521,6 +529,7 @@ impl SessionsState {
     /// have just woken from a freeze. If no majority responds, this returns anyway, and the limit
     /// on stale data decides whether the minion may attach.
     async fn confirm(&self) {
+        // A deliberate bug, which tests switch on to prove that their checkers notice it.
         if planted::is(Planted::AuthenticateFromStaleFollower) {
             return;
         }
@@ -630,7 +639,8 @@ async fn accept_connections(
 }
 
 /// Serves one minion connection: the handshake, the admission checks, and then the session until it
-/// ends. `permit` is held only during the handshake.
+/// ends or `ended` is triggered. `permit` counts against the limit on concurrent handshakes, and is
+/// released after the handshake.
 async fn serve_connection(
     shared: Arc<SessionsState>,
     link: Link,
@@ -645,6 +655,7 @@ async fn serve_connection(
     drop(permit);
 
     match opened {
+        // The minion was told to come back later, or left before it attached.
         Ok(None) => {}
         Ok(Some((served, attach))) => {
             if let Err(reason) = shared.admit(&served, &attach, &peer) {
@@ -692,12 +703,12 @@ async fn open_session(
 ) -> Result<Option<(ServedSession, Attach)>, OpenError> {
     let timeout = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
     let peer = link.peer.clone();
-    let caller = UnauthenticatedPeer::listen(link, timeout).await?;
+    let unauthenticated = UnauthenticatedPeer::listen(link, timeout).await?;
 
     // If too many minions are attaching, give this one a time slot at which to return.
     let source = limits::source_of(&peer);
-    if let Some(slot) = shared.queue.arrive(source, caller.ticket()) {
-        caller.turn_away(slot, timeout).await?;
+    if let Some(slot) = shared.queue.arrive(source, unauthenticated.ticket()) {
+        unauthenticated.turn_away(slot, timeout).await?;
         return Ok(None);
     }
 
@@ -706,8 +717,9 @@ async fn open_session(
 
     // A minion that has passed the queue gets a longer timeout, because a retry would cost both
     // sides more than waiting.
-    let served =
-        caller.serve(&shared.credentials, entropy, clock, timeout * ADMITTED_TIMEOUT_FACTOR).await;
+    let served = unauthenticated
+        .serve(&shared.credentials, entropy, clock, timeout * ADMITTED_TIMEOUT_FACTOR)
+        .await;
 
     // Report the timings to the queue, which adapts its rate. The response time counts only for an
     // accepted minion.

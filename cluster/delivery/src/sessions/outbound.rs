@@ -46,6 +46,7 @@ impl Outbound {
                     ),
                 ..
             } => encode(&*self.message).len(),
+            // Allow 16 bytes for each verdict on a part of a return.
             ToMinion::Reply { result: Ok(CallResponse::Recorded(recorded)), .. } => {
                 recorded.len() * 16
             }
@@ -75,6 +76,7 @@ impl Outbound {
     ///
     /// An offer's remaining time is reduced by its time in the queue. A pong stops claiming a
     /// quorum if `quorum` returns that this master has lost contact with the majority.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other message ages in the queue")]
     pub fn prepare(self, now: Duration, quorum: impl FnOnce() -> bool) -> Option<Arc<ToMinion>> {
         let waited = self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         match &*self.message {

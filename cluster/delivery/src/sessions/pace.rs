@@ -28,18 +28,20 @@ use std::time::Duration;
 /// again, and Raft needs CPU time too.
 const SHARE_THOUSANDTHS: u64 = 250;
 
-/// The minimum attach rate, in minions per second. Even the slowest machine can manage it.
+/// The minimum number of minions per second that may open a session. Even the slowest machine can
+/// manage it.
 const RATE_MIN: f64 = 50.0;
 
-/// The maximum attach rate, in minions per second. Above it, cryptography is no longer the
-/// bottleneck.
+/// The maximum number of minions per second that may open a session. Above it, cryptography is no
+/// longer the bottleneck.
 const RATE_MAX: f64 = 5_000.0;
 
-/// The size of the attach burst, as a fraction of one second's rate. A burst of this size does not
-/// delay other minions.
+/// The number of minions that may open a session at once, as a fraction of one second's rate. A
+/// burst of this size does not delay other minions.
 const BURST: f64 = 0.25;
 
-/// The minimum size of the attach burst, so that a small fleet never has to queue.
+/// The lower bound on the number of minions that may open a session at once, so that a small fleet
+/// never has to queue.
 const BURST_MIN: f64 = 128.0;
 
 /// The timer lateness at which the sessions' runtime counts as overloaded. It is a twentieth of the
@@ -54,8 +56,8 @@ const SLOW_RESPONSE: Duration = Duration::from_millis(750);
 /// discarded.
 const IDLE_CHECKS_MAX: u32 = 10;
 
-/// The lowest factor to which overload can reduce the attach rate. Even then, thousands of minions
-/// reconnect within tens of seconds.
+/// The lowest factor to which overload can reduce the rate of new sessions. Even then, thousands of
+/// minions reconnect within tens of seconds.
 const THROTTLE_MIN: f64 = 0.05;
 
 /// The number of recent handshakes whose cost and response time are retained.
@@ -137,8 +139,8 @@ impl AttachRateEstimator {
         self.costs.iter().min().copied().unwrap_or_default()
     }
 
-    /// Returns the attach rate in minions per second, and the burst size. `limit` is the operator's
-    /// maximum rate, where 0 means unlimited.
+    /// Returns the number of minions per second that may open a session, and the burst size.
+    /// `limit` is the operator's maximum rate, where 0 means unlimited.
     pub fn rate(&self, limit: u32) -> (f64, f64) {
         let share = Duration::from_millis(SHARE_THOUSANDTHS * self.cores);
         let measured = share.as_secs_f64() / self.cost().as_secs_f64().max(1e-6);
@@ -184,13 +186,13 @@ mod tests {
         );
 
         (0..15).for_each(|_| pace.record_handshake(COST * 4, Some(COST)));
-        assert_eq!(rate(&pace), 2000, "they were interrupted");
+        assert_eq!(rate(&pace), 2000, "only the fastest recent handshake counts");
         pace.record_handshake(COST * 4, Some(COST));
-        assert_eq!(rate(&pace), 500, "four times as dear");
+        assert_eq!(rate(&pace), 500, "all recent handshakes cost four times as much");
 
         (0..200).for_each(|_| pace.record_handshake(Duration::from_secs(1), Some(COST)));
-        assert_eq!(rate(&pace), 50, "never nothing");
-        assert_eq!(rate(&AttachRateEstimator::new(Duration::ZERO, 64)), 5000, "never everything");
+        assert_eq!(rate(&pace), 50, "the rate has a minimum");
+        assert_eq!(rate(&AttachRateEstimator::new(Duration::ZERO, 64)), 5000, "and a maximum");
     }
 
     #[test]
@@ -239,7 +241,7 @@ mod tests {
         assert_eq!(rate_after(&[SLOW_RESPONSE; SAMPLES_MAX]), 1408);
 
         let after = (0..20).map(|_| rate_after(&[])).last();
-        assert_eq!(after, Some(2000), "what was long ago says nothing");
+        assert_eq!(after, Some(2000), "old response times are discarded");
     }
 
     #[test]

@@ -97,12 +97,16 @@ impl FailureDetector {
                     *health = PeerLiveness::Suspected;
                     actions.push(FailoverAction::Probe(*id));
                 }
+
+                // The result of the extra probe is still outstanding.
                 PeerLiveness::Suspected => {}
-                PeerLiveness::Dead { notified_at: told } => {
+                PeerLiveness::Dead { notified_at } => {
                     if has_majority
-                        && told.is_none_or(|told| now.saturating_sub(told) >= RENOTIFY_INTERVAL)
+                        && notified_at.is_none_or(|notified_at| {
+                            now.saturating_sub(notified_at) >= RENOTIFY_INTERVAL
+                        })
                     {
-                        *told = Some(now);
+                        *notified_at = Some(now);
                         actions.push(FailoverAction::NotifyMinions(*id));
                     }
                 }
@@ -125,7 +129,8 @@ impl FailureDetector {
     }
 }
 
-/// Runs failover and failback for the standby sessions on this master, until `stop` is triggered.
+/// Tells minions that have a standby session (a spare connection) with this master to switch to it,
+/// when their own master dies or when they prefer this one. Runs until `stop` is triggered.
 pub async fn run_failover(consensus: Consensus, sessions: Sessions, stop: CancellationToken) {
     let both = async {
         tokio::join!(watch_peers(&consensus, &sessions), run_failback(&consensus, &sessions));
@@ -140,6 +145,8 @@ pub async fn run_failover(consensus: Consensus, sessions: Sessions, stop: Cancel
 async fn watch_peers(consensus: &Consensus, sessions: &Sessions) {
     let mut peers = FailureDetector::default();
     loop {
+        // Create this future first, so that a probe that is missed during the checks wakes the
+        // loop.
         let missed_probe = consensus.missed_probe();
         let mut listed = consensus.mesh().listed();
         listed.remove(&consensus.id());
@@ -184,8 +191,8 @@ async fn responds_to_probe(consensus: &Consensus, id: MasterId) -> bool {
     matches!(reply, Ok(Response::Probe { .. }))
 }
 
-/// Tells each standby session whose primary master is `peer` to fail over. The minions get
-/// staggered time slots, which limits the rate at which they arrive.
+/// Tells each minion that uses the dead master `peer`, and has a standby session here, to fail
+/// over. The minions get staggered delays, which limits the rate at which they arrive.
 fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
     let affected = sessions.roster().standbys(|standby| standby.primary == peer);
     let count = affected.len();
@@ -205,8 +212,11 @@ fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
     }
 }
 
-/// Tells minions that prefer this master to fail back to it, once their standby session has lasted
-/// `failback_seconds`. Runs forever, and moves at most `failback_per_second` minions per second.
+/// Tells minions that prefer this master to return (fail back) to it. Such a minion works through
+/// another master, and keeps a spare (standby) session here. It is asked once that session has
+/// lasted `failback_seconds`.
+///
+/// Runs forever, and moves at most `failback_per_second` minions per second.
 async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
     let mut requested_at: BTreeMap<PublicKey, Duration> = BTreeMap::new();
     let mut last_refill = consensus.clock().monotonic();
@@ -274,15 +284,20 @@ mod tests {
         ids.iter().copied().collect()
     }
 
+    /// Checks that a master counts as dead only after it has missed both a regular and an extra
+    /// probe. Only then are its minions told to fail over.
     #[test]
     fn master_is_probed_again_before_its_minions_are_notified() {
         let mut peers = FailureDetector::default();
         let all = set(&[A, B]);
         let at = Duration::from_secs;
+
+        // The arguments are the listed masters, those that respond, whether this master has a
+        // majority, and the time.
         assert_eq!(
             peers.handle_probe_results(&all, &set(&[]), true, at(0)),
             [],
-            "never seen well: not missed"
+            "a master that was never seen alive is not suspected"
         );
         assert_eq!(peers.handle_probe_results(&all, &all, true, at(1)), []);
         assert_eq!(
@@ -308,7 +323,7 @@ mod tests {
         assert_eq!(
             peers.handle_probe_results(&all, &set(&[B]), true, at(9)),
             [FailoverAction::NotifyMinions(A)],
-            "those who came meanwhile"
+            "the notice is repeated for minions that attached meanwhile"
         );
         assert_eq!(peers.handle_probe_results(&all, &all, true, at(10)), [], "it is back");
         assert_eq!(
@@ -334,7 +349,7 @@ mod tests {
         assert_eq!(
             peers.handle_probe_results(&all, &set(&[B]), true, at(4)),
             [FailoverAction::NotifyMinions(A)],
-            "the leader was the dead one"
+            "minions are notified once the majority is back"
         );
     }
 }

@@ -23,14 +23,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The interval at which the attach rate is adjusted to the measured load.
+/// The interval at which the permitted rate of new minion sessions is adjusted to the measured
+/// load.
 const ADJUST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of trial handshakes at start-up. Several are needed because the first ones run with
 /// cold caches. Together they take a few milliseconds.
 const TRIAL_HANDSHAKES: usize = 6;
 
-/// The current rate and statistics of the attach queue, for metrics and keepalives.
+/// The current rate and statistics of the queue of minions that wait to open a session, for metrics
+/// and keepalives.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct QueueState {
     /// The number of minions that may attach per second.
@@ -88,8 +90,8 @@ impl AttachQueue {
     }
 
     /// Decides whether a peer from the address `source` may continue its handshake. `ticket`
-    /// identifies a slot that it was given earlier. Returns `None` if it may, or else the slot to
-    /// send to it instead of the handshake's reply.
+    /// identifies a time slot that it was given earlier. Returns `None` if it may continue, or else
+    /// the time slot at which it should return, to be sent instead of the handshake's reply.
     pub(crate) fn arrive(&self, source: &str, ticket: Option<Ticket>) -> Option<Slot> {
         let secret = draw(self.io.entropy.as_ref());
         let now = self.io.clock.monotonic();

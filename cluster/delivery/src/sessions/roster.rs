@@ -107,7 +107,7 @@ impl SendQueue {
         )
     }
 
-    /// Returns the signal that makes the session read its key's status again.
+    /// Returns the signal that makes the session read the status of its minion's key again.
     pub fn recheck(&self) -> &Notify {
         &self.0.recheck
     }
@@ -117,7 +117,8 @@ impl SendQueue {
         self.push_holding(message, None);
     }
 
-    /// Queues a message like [`Self::push`], and holds `permit` until the writer takes the message.
+    /// Queues a message that must not be dropped, and holds `permit` until the writer takes the
+    /// message. If the queue is full, ends the session instead.
     pub fn push_holding(&self, message: Arc<ToMinion>, permit: Option<OwnedSemaphorePermit>) {
         if self.0.ended.is_cancelled() {
             return;
@@ -199,14 +200,14 @@ impl SendQueue {
 /// The privileges and timestamps of a session that was admitted with an accepted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seat {
-    /// The minion's ordinal.
+    /// The number that identifies the minion in the tables.
     pub ordinal: Ordinal,
     /// The credential with which the minion subscribes to the fan-out.
     pub capability: Capability,
     /// The monotonic time of the admission. The minion needs a moment after it to subscribe.
     pub admitted_at: Duration,
-    /// The cluster time at which the minion's current incarnation was first recorded. Jobs that
-    /// were opened earlier are not offered to it.
+    /// The cluster time at which the minion's current data directory (its incarnation) was first
+    /// recorded. Jobs that were opened earlier are not offered to it.
     pub enrolled: LogicalTime,
 }
 
@@ -229,8 +230,8 @@ pub struct Session {
     pub since: LogicalTime,
     /// The session's privileges, once it is admitted with an accepted key.
     pub seat: Option<Seat>,
-    /// Whether presence lists the minion as attached here. A session can inherit this from the one
-    /// that it replaced.
+    /// Whether the cluster's record of connected minions lists the minion at this master. A session
+    /// can inherit this from the one that it replaced.
     pub in_presence: bool,
     /// The handle for sending messages to the session, or for ending it.
     pub send_queue: SendQueue,
@@ -303,9 +304,9 @@ impl Roster {
         replaced
     }
 
-    /// Admits the session `id` of `key` as that of an accepted minion, with the privileges in
-    /// `seat`. Returns `false` if the session has been replaced or ended.
-    pub fn accept(&self, key: &PublicKey, id: SessionId, seat: Seat) -> bool {
+    /// Admits the session `id` of the minion key `key` as that of an accepted minion, with the
+    /// privileges in `admission`. Returns `false` if the session has been replaced or ended.
+    pub fn accept(&self, key: &PublicKey, id: SessionId, admission: Seat) -> bool {
         let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
             return false;
@@ -314,16 +315,16 @@ impl Roster {
             return false;
         }
 
-        session.seat = Some(seat);
+        session.seat = Some(admission);
         session.in_presence = true;
         if session.agent.fanout_error.is_some() {
-            table.without_fanout.insert(seat.ordinal.0);
+            table.without_fanout.insert(admission.ordinal.0);
         }
 
-        table.accepted.insert(seat.ordinal.0, *key);
-        table.ordinals.insert(seat.ordinal.0);
-        table.recent.push_back((seat.admitted_at, seat.ordinal.0));
-        table.forget_admissions(seat.admitted_at.saturating_sub(RECENT_MAX));
+        table.accepted.insert(admission.ordinal.0, *key);
+        table.ordinals.insert(admission.ordinal.0);
+        table.recent.push_back((admission.admitted_at, admission.ordinal.0));
+        table.forget_admissions(admission.admitted_at.saturating_sub(RECENT_MAX));
         true
     }
 
@@ -357,11 +358,11 @@ impl Roster {
         let lacks_fanout = agent.fanout_error.is_some();
         session.agent = agent;
 
-        let Some(seat) = session.seat else { return };
+        let Some(admission) = session.seat else { return };
         if lacks_fanout {
-            table.without_fanout.insert(seat.ordinal.0);
+            table.without_fanout.insert(admission.ordinal.0);
         } else {
-            table.without_fanout.remove(seat.ordinal.0);
+            table.without_fanout.remove(admission.ordinal.0);
         }
     }
 
@@ -446,11 +447,13 @@ impl Roster {
     /// `targets`.
     pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, SendQueue)> {
         let table = self.table.lock();
-        let both = targets & &table.ordinals;
+        let attached_targets = targets & &table.ordinals;
         let session = |ordinal| table.accepted.get(&ordinal).and_then(|key| table.by_key.get(key));
-        let seated = both.iter().filter_map(session);
-        seated
-            .filter_map(|session| session.seat.map(|seat| (seat, session.send_queue.clone())))
+        let sessions = attached_targets.iter().filter_map(session);
+        sessions
+            .filter_map(|session| {
+                session.seat.map(|admission| (admission, session.send_queue.clone()))
+            })
             .collect()
     }
 
@@ -491,7 +494,7 @@ impl Roster {
 impl SessionTable {
     /// Forgets the admissions that happened before the monotonic time `before`.
     fn forget_admissions(&mut self, before: Duration) {
-        while self.recent.pop_front_if(|(given, _)| *given < before).is_some() {}
+        while self.recent.pop_front_if(|(admitted_at, _)| *admitted_at < before).is_some() {}
     }
 
     /// Removes the session of `key` from the table and from all indexes, and returns it.
@@ -499,12 +502,12 @@ impl SessionTable {
         let session = self.by_key.remove(key)?;
         self.standbys.remove(key);
 
-        if let Some(seat) = session.seat
-            && self.accepted.get(&seat.ordinal.0) == Some(key)
+        if let Some(admission) = session.seat
+            && self.accepted.get(&admission.ordinal.0) == Some(key)
         {
-            self.accepted.remove(&seat.ordinal.0);
-            self.ordinals.remove(seat.ordinal.0);
-            self.without_fanout.remove(seat.ordinal.0);
+            self.accepted.remove(&admission.ordinal.0);
+            self.ordinals.remove(admission.ordinal.0);
+            self.without_fanout.remove(admission.ordinal.0);
         }
         Some(session)
     }
@@ -558,13 +561,13 @@ mod tests {
         assert!(matches!(old.final_messages(), [ToMinion::Bye { retry_after_ms: 5, .. }]));
         assert!(
             roster.remove(&PublicKey([1; 32]), SessionId(1)).is_none(),
-            "it is not the one of its key any more"
+            "the first session was replaced"
         );
         assert!(!roster.accept(&PublicKey([1; 32]), SessionId(1), seat(7)));
         assert_eq!(roster.counts(), SessionCounts { attached: 1, accepted: 0, standby: 0 });
         assert!(
             roster.remove(&PublicKey([1; 32]), SessionId(2)).expect("the second").in_presence,
-            "it took the seat over"
+            "the new session inherits the entry in presence"
         );
     }
 
@@ -596,6 +599,8 @@ mod tests {
         assert!(session.send_queue.is_ended());
     }
 
+    /// Checks the byte limit of a session's send queue. If a message does not fit, `offer` declines
+    /// it, whereas `push` ends the session because the minion is not reading.
     #[tokio::test]
     async fn send_queue_is_bounded_in_bytes_and_reading_frees_space() {
         let reply_of_size = |bytes: usize| {
@@ -617,7 +622,7 @@ mod tests {
         // An empty queue takes a message of any size, but then has no space for an offer.
         let (session, mut receiver) = session(1, 1);
         session.send_queue.push(reply_of_size(QUEUE_BYTES_MAX));
-        assert!(!session.send_queue.is_ended(), "one that nothing waits in front of always fits");
+        assert!(!session.send_queue.is_ended(), "any message fits into an empty queue");
         assert!(
             !session.send_queue.offer(reply_of_size(1), Duration::ZERO),
             "an offer waits for room"

@@ -57,8 +57,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of concurrent calls in one session. A minion that drains its outbox needs
-/// only a few.
+/// The maximum number of concurrent calls in one session. Even a minion that sends a backlog of
+/// returns needs only a few.
 const CALLS_IN_FLIGHT_MAX: usize = 64;
 
 /// The maximum duration of a call in milliseconds, even if the minion requests a later deadline.
@@ -80,8 +80,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The delay before the admission of a minion is retried after a failure, such as a missing quorum.
 const ADMISSION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The least time between two notices that a long message is still arriving. A minion waits 4 s for
-/// a sign of life.
+/// The least time between two notices that tell a minion that this master is still receiving its
+/// long message. A minion waits 4 s for a sign of life.
 const RECEIVING_NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The details of a new session that are known when its task starts.
@@ -95,15 +95,19 @@ pub(crate) struct SessionStart {
 }
 
 /// Serves one minion's session until the minion disconnects or `ended` is cancelled.
+///
+/// The session is either the minion's primary one, or a standby that it keeps for failover. The
+/// roster lists this master's sessions, and presence tells the whole cluster where each minion is
+/// connected.
 pub(crate) async fn run(
     shared: Arc<SessionsState>,
     served: ServedSession,
-    opening: SessionStart,
+    start: SessionStart,
     ended: CancellationToken,
 ) {
     let ServedSession { minion, public_key, sender, receiver, crypto_time: _, wait_time: _ } =
         served;
-    let SessionStart { mut attach, id, peer } = opening;
+    let SessionStart { mut attach, id, peer } = start;
     let agent = std::mem::take(&mut attach.agent).bounded();
     let (send_queue, queue_receiver) = SendQueue::new(ended);
     let session = Session {
@@ -129,6 +133,7 @@ pub(crate) async fn run(
     let role = attach.role;
     tracing::debug!(%minion, ?role, "a minion attached");
 
+    // Build the state that the reader shares with the calls that it starts.
     let unbatched_write_permit = Semaphore::new(1);
     let context = SessionContext {
         minion,
@@ -178,9 +183,9 @@ pub(crate) async fn run(
     // Unregister the session and release its resources.
     match shared.roster.remove(&context.public_key, id) {
         Some(session) => shared.release(&session),
-        // The session was evicted or replaced during its admission. It may have been added to
-        // presence after its removal from the roster, so detach it here, unless a newer session of
-        // the minion is in presence.
+        // The session was evicted or replaced during its admission. Its minion may have been
+        // recorded as connected (in `presence`) after its removal from the roster, so undo that
+        // here, unless a newer session of the minion owns the record.
         None if context.in_presence.load(Ordering::Relaxed)
             && shared.roster.get(&context.public_key).is_none_or(|newer| !newer.in_presence) =>
         {
@@ -208,7 +213,7 @@ struct SessionContext {
     /// The number of steps spent on matching this minion's target expressions that have not yet
     /// been charged to its rate limit.
     unpaid_steps: Arc<AtomicU64>,
-    /// Whether this session has been added to presence.
+    /// Whether this session has been added to the cluster's record of connected minions.
     in_presence: AtomicBool,
 }
 
@@ -253,7 +258,7 @@ struct Reader<'a> {
     proving: bool,
     /// Whether the minion has used its single attempt to enrol.
     enrolment_attempted: bool,
-    /// Whether the minion was offered its open jobs again because it cannot reach the fan-out.
+    /// Whether the minion was offered its open jobs again because it cannot receive broadcasts.
     caught_up: bool,
     /// The calls and other asynchronous operations in flight.
     work: FuturesUnordered<BoxFuture<'static, FinishedWork>>,
@@ -296,6 +301,7 @@ impl Reader<'_> {
                 received = receiver.recv_or_progress(),
                     if pause.is_elapsed() && !yields_to_failover => match received
                 {
+                    // Part of a large message has arrived, so the minion is not silent.
                     Ok(Received::Progress) => {
                         silence_timeout.set(tokio::time::sleep(silence_max(self.role)));
                         self.handle_progress();
@@ -310,7 +316,8 @@ impl Reader<'_> {
                         let now = self.shared.io.clock.monotonic();
                         yields_to_failover = can_wait && self.shared.failover_priority.is_on(now);
 
-                        // Charge the message to the rate limit, and pause if that is exceeded.
+                        // Charge the message to the session's rate limit (`share`), along with the
+                        // work that earlier calls have left unpaid. Pause if the limit is exceeded.
                         let cost = cost.saturating_add(take_cost_of_steps(&self.context.unpaid_steps));
                         let minion = &self.context.minion;
                         let wait = self.share.spend(cost, minion, &self.shared.rejections, now);
@@ -329,6 +336,8 @@ impl Reader<'_> {
                 () = &mut silence_timeout => {
                     let minion = self.context.minion.as_str();
                     self.shared.rejections.count_and_report(Reason::SessionSilent, minion);
+
+                    // The 0 is the delay in milliseconds before the minion may reconnect.
                     self.end("silent for too long", 0);
                     return;
                 }
@@ -457,6 +466,8 @@ impl Reader<'_> {
             self.end(&reason, FULL_RETRY_AFTER_MS);
             return;
         }
+
+        // Apply the rate limit for new keys to the minion's network, or else to its address.
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
             self.shared.rejections.count_and_report(Reason::UnacceptedRate, source);
             self.end("too many new keys at once", RETRY_AFTER_MS);
@@ -479,7 +490,10 @@ impl Reader<'_> {
     /// Updates the session after one of its asynchronous operations has finished.
     fn handle_finished_work(&mut self, done: FinishedWork) {
         match done {
+            // A call has queued its own reply, so nothing is left to do.
             FinishedWork::Called => {}
+
+            // The proof of the newest master list is finished, so the minion may request another.
             FinishedWork::Proved => self.proving = false,
             FinishedWork::ReportedClone => self.reporting_clone = false,
             FinishedWork::Submitted(Ok(())) => {
@@ -509,6 +523,8 @@ impl Reader<'_> {
                     self.shared.moves.count(reason, took);
                 }
             }
+
+            // The admission failed, for example because there is no quorum.
             FinishedWork::Admitted(Err(error)) => {
                 tracing::debug!(
                     minion = %self.context.minion,
@@ -545,6 +561,8 @@ impl Reader<'_> {
                     .push(Arc::new(ToMinion::Pong { sequence, quorum: has_quorum }));
                 self.check_for_clones();
             }
+
+            // The minion's agent reports its current status.
             ToMaster::Report(agent) => {
                 self.agent = agent.bounded();
                 self.shared.roster.set_agent(
@@ -558,8 +576,12 @@ impl Reader<'_> {
             ToMaster::Call { sequence, deadline_ms, call } => {
                 self.handle_call(sequence, deadline_ms, call)
             }
+
+            // The minion asks for credit, the permission to send this many bytes of returns.
             ToMaster::Want { bytes } => self.window.request_credit(bytes, &self.context.send_queue),
+            // The minion makes this its primary session, or a standby for failover.
             ToMaster::Role(role) => self.handle_role(role),
+            // The minion asks for a signed proof of which master list is the newest.
             ToMaster::AskNewest { nonce } => self.prove_newest_master_list(nonce),
             // A minion may present enrolment proofs only once, and only while its key is pending.
             ToMaster::Enrol(_)
@@ -586,7 +608,7 @@ impl Reader<'_> {
     }
 
     /// Requests that the publishing task offer the open jobs again, if the minion reports that it
-    /// cannot reach the fan-out and so may have missed some.
+    /// cannot receive broadcasts and so may have missed some.
     ///
     /// This happens only once per session, so that a minion cannot make the master repeat the work
     /// at will.
@@ -608,7 +630,7 @@ impl Reader<'_> {
     /// The report is compared with those of other sessions under the same key, here and at other
     /// masters. A detected clone is recorded in the log.
     fn check_for_clones(&mut self) {
-        let SessionContext { minion, public_key, send_queue, in_presence: shown, .. } =
+        let SessionContext { minion, public_key, send_queue, in_presence, .. } =
             self.context.as_ref();
         if !matches!(self.reported_status, Some(KeyStatus::Accepted { .. }))
             || send_queue.is_ended()
@@ -617,7 +639,7 @@ impl Reader<'_> {
             return;
         }
 
-        if shown.load(Ordering::Relaxed) {
+        if in_presence.load(Ordering::Relaxed) {
             self.shared.presence.note_agent(minion, &self.agent);
         }
 
@@ -678,7 +700,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Records in the roster whether this is a standby session, and for which primary master.
+    /// Records in the session table whether this is a standby session (a spare connection for
+    /// failover), and for which primary master.
     fn record_role(&self) {
         let standby = Standby::from_role(
             self.role,
@@ -702,7 +725,8 @@ impl Reader<'_> {
             }));
         };
 
-        // Only the primary session of an accepted minion may make calls.
+        // Only the primary session of an accepted minion may make calls. A standby session is just
+        // a spare for failover.
         let primary_status = if self.role.is_standby() { None } else { self.reported_status };
         let Some(KeyStatus::Accepted { ordinal }) = primary_status else {
             self.shared.rejections.count_rejection(Reason::NotAccepted);
@@ -734,7 +758,7 @@ impl Reader<'_> {
         let read_ahead =
             matches!(call, Call::Files(FileRequest::Read(_))).then(|| Arc::clone(&self.read_ahead));
 
-        let answer = async move {
+        let serve_call = async move {
             // A file read waits until earlier parts have been sent. That wait depends on the
             // connection's speed, so it does not count against the deadline.
             let (permit, started) = match read_ahead {
@@ -747,7 +771,7 @@ impl Reader<'_> {
             let deadline = started + timeout;
             let (result, revision) =
                 match execute_call_in_order(&shared, &context, ordinal, deadline, call).await {
-                    Ok((answer, revision)) => (Ok(answer), revision),
+                    Ok((response, revision)) => (Ok(response), revision),
                     Err(error) => (Err(error), shared.replica.revision()),
                 };
             context
@@ -757,12 +781,12 @@ impl Reader<'_> {
             FinishedWork::Called
         };
 
-        self.work.push(answer.boxed());
+        self.work.push(serve_call.boxed());
     }
 }
 
 /// Returns whether the master can delay reading the minion's next message after `message` without
-/// harm. This holds for job acceptances, slot claims and returns.
+/// harm. This holds for job acceptances, requests to start a batched job, and returns.
 fn tolerates_read_delay(message: &ToMaster) -> bool {
     matches!(
         message,
@@ -783,6 +807,8 @@ async fn execute_call_in_order(
     call: Call,
 ) -> Result<(CallResponse, LogIndex), CallError> {
     let time_left = || deadline.saturating_sub(shared.io.clock.monotonic());
+
+    // Reserve memory for the values in the call until it has finished.
     let _memory = shared.value_memory.reserve(ordinal, &call).inspect_err(|_| {
         shared.rejections.count_and_report(Reason::SessionCalls, context.minion.as_str());
     })?;
@@ -838,14 +864,14 @@ pub(crate) fn closing_messages(key_status: KeyStatus) -> Vec<ToMinion> {
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 
-/// Admits an accepted minion: adds it to presence, grants it access to the fan-out and triggers the
-/// offers of its open jobs.
+/// Admits an accepted minion: records it as connected, grants it access to the broadcasts (the
+/// fan-out) and triggers the offers of its open jobs.
 ///
-/// `previous_primary` is set if the session was promoted from standby. Such a session is checked
-/// like a new one, so that changes to its key in the meantime take effect.
+/// `previous_primary` is the minion's former master, if this was a standby session until now. Such
+/// a session is checked like a new one, so that changes to its key in the meantime take effect.
 ///
-/// Also returns `Ok` if the session ends instead. Fails if the tables cannot be read or the
-/// minion's incarnation cannot be recorded.
+/// Also returns `Ok` if the session ends instead. Fails if the tables cannot be read, or if the id
+/// of the minion's data directory (its incarnation) cannot be recorded.
 async fn admit_minion(
     shared: &SessionsState,
     context: &SessionContext,
@@ -867,9 +893,9 @@ async fn admit_minion(
     shared.shed_standbys(previous_primary);
     let enrolled = record_incarnation(shared, context, ordinal).await?;
     let capability = shared.publisher.lock().admit();
-    let given = shared.io.clock.monotonic();
-    let seat = Seat { ordinal, capability, admitted_at: given, enrolled };
-    if !shared.roster.accept(&context.public_key, context.id, seat) {
+    let admitted_at = shared.io.clock.monotonic();
+    let admission = Seat { ordinal, capability, admitted_at, enrolled };
+    if !shared.roster.accept(&context.public_key, context.id, admission) {
         // The session was replaced or ended in the meantime, so the capability will not be used.
         shared.publisher.lock().revoke(capability);
         return Ok(());
@@ -884,6 +910,7 @@ async fn admit_minion(
         return Ok(());
     }
 
+    // Tell the cluster that the minion is connected here.
     context.in_presence.store(true, Ordering::Relaxed);
     shared.presence.attach(saltern_consensus::mesh::presence::AttachedMinion {
         minion: context.minion.clone(),
@@ -910,9 +937,9 @@ async fn admit_minion(
     Ok(())
 }
 
-/// Records the minion's incarnation in the log, unless it is already recorded, and returns the time
-/// at which it was first recorded. The minion is offered only jobs that were opened after that
-/// time.
+/// Records the minion's incarnation (the id of its current data directory) in the log, unless it is
+/// already recorded. Returns the time at which it was first recorded. The minion is offered only
+/// jobs that were opened after that time.
 async fn record_incarnation(
     shared: &SessionsState,
     context: &SessionContext,

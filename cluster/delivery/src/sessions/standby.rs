@@ -24,8 +24,8 @@ use std::time::Duration;
 /// every 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// The time without a message after which a standby session is ended. A minion sends a message on
-/// its standby session every 15 s.
+/// The time without a message after which a standby session (a minion's spare connection for
+/// failover) is ended. A minion sends a message on it every 15 s.
 const STANDBY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Returns how long a minion may send nothing on a session with this `role` before the session is
@@ -34,14 +34,16 @@ pub(super) fn silence_max(role: SessionRole) -> Duration {
     if role.is_standby() { STANDBY_SILENCE_MAX } else { SILENCE_MAX }
 }
 
-/// The percentage of a master's session capacity up to which new standby sessions are admitted.
+/// The percentage of a master's session capacity up to which new standby sessions (minions' spare
+/// connections for failover) are admitted.
 const ADMIT_BELOW_PERCENT: u64 = 75;
 
-/// The percentage of a master's session capacity above which standby sessions are evicted.
+/// The percentage of a master's session capacity above which standby sessions (minions' spare
+/// connections for failover) are evicted.
 const EVICT_ABOVE_PERCENT: u64 = 90;
 
-/// The delay before a request to fail back is repeated to the same minion. It is longer than a
-/// failback may take.
+/// The delay before a minion is asked again to move back to its preferred master. It is longer than
+/// such a move may take.
 pub(crate) const FAILBACK_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A standby session: an idle connection that a minion keeps to this master in case its primary
@@ -130,6 +132,8 @@ mod tests {
 
     #[test]
     fn standby_sessions_never_displace_primary_sessions() {
+        // Each row holds the total and standby sessions, whether another standby fits, and how many
+        // are evicted. The capacity is 100.
         for (attached, standby, admits, evicted) in [
             (0, 0, true, 0),
             (74, 20, true, 0),
@@ -150,6 +154,8 @@ mod tests {
         assert_eq!(delays, [0, 1, 500, 2000]);
     }
 
+    /// Checks which minions are asked to return (fail back) to this master. Each has a standby
+    /// session here, a spare beside its primary session on another master.
     #[test]
     fn failback_respects_preference_delay_and_budget() {
         let second = Duration::from_secs(1);
@@ -166,7 +172,8 @@ mod tests {
             (4, standby(90, true)),
         ];
 
-        // A minion qualifies after 120 s on standby.
+        // A minion qualifies after 120 s on standby. `select` takes the earlier requests, the
+        // maximum number of minions, and the time in seconds.
         let mut requested_at = BTreeMap::new();
         let select = |requested_at: &BTreeMap<u32, Duration>, budget, now: u32| {
             select_for_failback(&standbys, requested_at, second * 120, budget, second * now)
@@ -175,7 +182,7 @@ mod tests {
         assert_eq!(
             select(&requested_at, 9, 130),
             [2, 1],
-            "the one that waited longest first; one does not want to"
+            "the longest waiting comes first, and minion 3 prefers another master"
         );
         assert_eq!(select(&requested_at, 1, 130), [2], "no more than may go at once");
 

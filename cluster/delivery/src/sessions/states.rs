@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The rate-limit cost of a plan call or a startup call. The cost is high because a call may read a
-/// return of the maximum size.
+/// The rate-limit cost of a minion's call that fetches its part of a plan or requests its
+/// `startup_states`. The cost is high because a call may read a return of the maximum size.
 pub(super) const COST: u32 = 500;
 
 /// The length of one state's hash in a plan, in bytes.
@@ -59,7 +59,8 @@ impl Sessions {
     }
 }
 
-/// Returns the state hashes that the calling minion reported in its return for the plan `id`.
+/// Returns the hashes of the states that the calling minion reported in the dry run that made the
+/// plan `id`.
 ///
 /// Fails with `Invalid` if the minion has no timely return for the plan, or if it has more than
 /// [`HASHES_MAX`] states.
@@ -138,6 +139,7 @@ pub(super) async fn startup(
     let jobs =
         shared.startups.jobs.get().ok_or(CallError::Busy { retry_after_ms: RETRY_AFTER_MS })?;
 
+    // Derive the request id for this start. There is none if the job was already submitted.
     let Some(request) = unused_request(tables, caller, agent)? else {
         return Ok((CallResponse::Done, shared.replica.revision()));
     };
@@ -147,7 +149,8 @@ pub(super) async fn startup(
         return Err(CallError::Busy { retry_after_ms: RETRY_AFTER_MS });
     }
 
-    // Allow only one startup job at a time per minion, and limit their rate.
+    // Allow only one startup job at a time per minion, and limit their rate. Startup jobs are
+    // recognised by their user, `USER`. Jobs that cannot be read are skipped.
     let mut open_jobs = tables
         .open_jobs_for(caller.ordinal)
         .into_iter()
@@ -167,8 +170,8 @@ pub(super) async fn startup(
     }
 }
 
-/// Returns an unused request id for the startup job of this agent, or `None` if the job was already
-/// submitted.
+/// Returns an unused request id for the calling minion's `startup_states` job, or `None` if the job
+/// was already submitted. The number `agent` identifies this start of the minion's process.
 ///
 /// Every master derives the same sequence of ids. The state machine repeats a refusal for a known
 /// id, so each attempt after a refusal takes the next id.

@@ -8,8 +8,8 @@ use saltern_consensus::admission::budget::{FairBudget, Reservation};
 use saltern_wire::session::{Call, CallError};
 use saltern_wire::{Ordinal, Value};
 
-/// The memory for the large calls of all minions, in bytes. One minion may use half, which is
-/// enough for the largest call that an agent makes.
+/// The memory for the decoded grains and mine values in the large calls of all minions, in bytes.
+/// One minion may use half, which is enough for the largest call that an agent makes.
 const TOTAL_BYTES: usize = 64 << 20;
 
 /// The size in bytes below which a call's values are not counted, so that a whole fleet can report

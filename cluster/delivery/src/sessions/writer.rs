@@ -32,6 +32,7 @@ pub(super) async fn dismiss(mut served: ServedSession, reason: String) {
 }
 
 /// Sends queued messages to the minion until the session ends, and then sends the closing messages.
+/// `queue_receiver` is the reading end of `send_queue`, which also signals the end of the session.
 ///
 /// Ends the session if a send fails or stalls. A message that is too large is logged and skipped.
 pub(super) async fn write(
@@ -63,6 +64,7 @@ pub(super) async fn write(
 
         match sent {
             Ok(()) => {
+                // Tests can inject a crash right after a return was acknowledged.
                 if let ToMinion::Reply { result: Ok(CallResponse::Recorded(_)), .. } = &*message {
                     fault_point!("return.acknowledge.after");
                 }
@@ -79,6 +81,8 @@ pub(super) async fn write(
                 if matches!(error, SessionError::Transport(TransportError::TimedOut { .. })) {
                     send_queue.mark_not_reading();
                 }
+
+                // The connection is unusable, so end the session without closing messages.
                 send_queue.end(Vec::new());
                 return;
             }

@@ -33,8 +33,8 @@ pub(super) fn check(submit: &SubmitJobRequest) -> Result<(), ApiError> {
     }
 }
 
-/// Builds the policy for a batch job. Once a minion gets a slot, it is offered the job for
-/// `ttl_ms`, and the slot times out slightly later.
+/// Builds the policy for a batch job. Once a minion's turn comes, it is offered the job for
+/// `ttl_ms`, and its slot in the batch times out slightly later.
 pub(super) fn policy(batch: Batch, ttl_ms: u64) -> BatchPolicy {
     let slot_timeout_ms = ttl_ms.saturating_add(OFFER_CUTOFF_MS).min(BATCH_DURATION_MS_MAX);
     BatchPolicy {

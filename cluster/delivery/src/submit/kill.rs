@@ -13,11 +13,12 @@ use saltern_wire::{JobId, LogIndex, Map, RequestId, Value};
 use std::time::Duration;
 
 impl Jobs {
-    /// Submits a job on behalf of `actor` that kills the job `jid` on the minions whose ordinals
-    /// are in `running`. `timeout` is the time that the client waits.
+    /// Submits a job on behalf of `actor` that kills the job `jid` on the minions whose numbers are
+    /// in `running`. `timeout` is the time that the client waits, and `request` makes a retry
+    /// idempotent.
     ///
-    /// Fails with `NotFound` if the record of `jid` has been purged, and otherwise as
-    /// [`Self::submit_as`] does.
+    /// Fails with `NotFound` if the record of `jid` has been purged. Like any submission, it also
+    /// fails if `actor` lacks permission or the job cannot be committed.
     pub async fn kill(
         &self,
         jid: JobId,
@@ -36,6 +37,8 @@ impl Jobs {
             ));
         };
 
+        // The original target is only kept for display. `explicit_targets` below selects the
+        // minions.
         let submit = SubmitJobRequest {
             target: record.job.target,
             function: KILL_JOB.into(),
@@ -69,6 +72,8 @@ mod tests {
     use saltern_wire::target::Target;
     use std::sync::Arc;
 
+    /// Checks that a kill job stays within the size limits for thousands of minions, because it
+    /// lists them as a bitmap of ordinals (minion numbers) instead of by name.
     #[tokio::test(start_paused = true)]
     async fn a_job_that_runs_on_thousands_of_minions_can_be_ended() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
@@ -109,13 +114,13 @@ mod tests {
         let actor = Actor { name: "root".into(), role: Role::Admin, token: None };
         let request = RequestId::from_bytes([2; 16]);
         let killed = jobs.kill(opened.jid, running.clone(), actor, request, PROPOSE_TIMEOUT).await;
-        let killed = killed.expect("however many there are").0;
+        let killed = killed.expect("the kill job fits the size limit").0;
         let kill_job =
             consensus.replica().tables().job(&killed.jid).expect("readable").expect("open").job;
         assert_eq!(
             (kill_job.function.as_str(), kill_job.targets),
             (KILL_JOB, running),
-            "those who may run it, no others"
+            "the kill job targets exactly the minions that run the job"
         );
         assert_eq!(kill_job.target, Target::glob("*"));
     }

@@ -52,8 +52,8 @@ const TICK_MICROS: u64 = 100;
 /// master's clock went back across a restart. Each further attempt skips further ahead.
 const JID_ATTEMPTS: u8 = 3;
 
-/// The number of ticks (one second in total) by which a new attempt skips ahead of a jid that was
-/// taken.
+/// The distance by which a new attempt skips ahead of a jid that was taken, in ticks of 100 µs. It
+/// is one second.
 const JID_SKIP_TICKS: u64 = 10_000;
 
 /// The time allowed for a majority to confirm that the local tables are current. It is ample for
@@ -99,7 +99,8 @@ impl JidGenerator {
         (JobId::mint(time, self.slot), time)
     }
 
-    /// Skips `ticks` ahead, to get past jids that were issued without this generator's knowledge.
+    /// Skips ahead by `ticks` of 100 µs, to get past jids that were issued without this generator's
+    /// knowledge.
     fn skip(&mut self, ticks: u64) {
         self.last_tick += ticks;
     }
@@ -111,7 +112,8 @@ struct Submitter<'a> {
     actor: Option<Actor>,
     trace: Option<TraceParent>,
     user: &'a str,
-    /// An explicit set of minion ordinals. If set, the target expression is not resolved.
+    /// An explicit set of minions, by their numbers in the tables. If set, the target expression is
+    /// not resolved.
     explicit_targets: Option<RoaringBitmap>,
 }
 
@@ -155,11 +157,13 @@ impl Jobs {
         Self { replica, cluster, identity, mint, pillar: None, matching, pillar_targets }
     }
 
-    /// Submits a job on behalf of the master itself, recorded under the name `user`. Returns the
-    /// job and the log index at which it was opened. A retry with the same `request` id returns the
-    /// first job.
+    /// Submits a job on behalf of the master itself, recorded under the name `user`. No permissions
+    /// are checked. Returns the job and the log index at which it was opened. A retry with the same
+    /// `request` id returns the first job.
     ///
-    /// Fails in the same cases as [`Self::submit_as`], but no permissions are checked.
+    /// Fails with `Invalid` for a malformed or oversized job, and with `NoMatch` if no minion
+    /// matches. Nothing was written after `NoQuorum` or `Busy`. After `Unknown` the job may be
+    /// open.
     pub async fn submit(
         &self,
         submit: SubmitJobRequest,
@@ -199,7 +203,10 @@ impl Jobs {
     }
 
     /// Validates a submission, resolves its target, and signs and commits the job. All ways of
-    /// submitting a job end here.
+    /// submitting a job end here. Returns the job and the index of its log entry.
+    ///
+    /// Targets are held as a bitmap of ordinals, the numbers that the cluster assigns to accepted
+    /// minions. `request` makes a retry idempotent.
     async fn submit_for(
         &self,
         Submitter { actor, trace, user, explicit_targets: chosen }: Submitter<'_>,
@@ -230,8 +237,8 @@ impl Jobs {
             return Ok(first);
         }
 
-        // Determine the targeted minions. A job that applies a plan also takes its arguments from
-        // the plan.
+        // Determine the targeted minions. A job that applies a plan (an earlier, reviewed dry run)
+        // also takes its arguments from the plan.
         let (mut targets, unmatched) = match chosen {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
@@ -246,6 +253,8 @@ impl Jobs {
             return Err(no_match(actor.as_ref()));
         }
 
+        // Apply the time to live, the batch options, and the option to run on only a subset of the
+        // targets.
         let default_ttl_ms =
             if call.function == DEPLOY { DEPLOY_TTL_MS } else { tables.settings().job_ttl_ms };
         let ttl_ms = submit.ttl_ms.unwrap_or(default_ttl_ms);
@@ -274,7 +283,9 @@ impl Jobs {
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
 
-        // Build the job. Its jid and opening time are filled in below.
+        // Build the job. Its jid and opening time are filled in below. A job that applies a plan
+        // inherits `by_admin` and the Git revisions of files and pillar from the plan. Any other
+        // job that needs revisions gets the current ones.
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
         let revisions = planned.map(|plan| plan.revisions);
@@ -295,8 +306,8 @@ impl Jobs {
             user: user.to_owned(),
             by_admin,
             opened: LogicalTime::ZERO,
-            // A batch ends when its last slot does. The timeout of each slot is in the batch
-            // policy.
+            // A batch job may last as long as its minions take turns. The timeout for each minion
+            // is in the batch policy.
             ttl_ms: if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl_ms },
             batched: batch_policy.is_some(),
             trace,
@@ -333,10 +344,10 @@ impl Jobs {
         &self,
         request: RequestId,
     ) -> Result<Option<(SubmittedJob, LogIndex)>, ApiError> {
-        let answered = self.replica.tables().stored_reply(request);
-        let answered =
-            answered.map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
-        Ok(answered.and_then(|(revision, applied)| match applied {
+        let stored_reply = self.replica.tables().stored_reply(request);
+        let stored_reply = stored_reply
+            .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
+        Ok(stored_reply.and_then(|(revision, applied)| match applied {
             Ok(Reply::Opened { jid, minions }) => {
                 Some((submitted(self.replica.tables(), jid, minions), revision))
             }
@@ -354,9 +365,9 @@ impl Jobs {
     /// Generates the jid and opening time for the given attempt. Later attempts skip ahead in time.
     fn generate_jid(&self, attempt: u8) -> (JobId, LogicalTime) {
         let now = self.replica.now().max(self.replica.tables().time());
-        let mut mint = self.mint.lock();
-        mint.skip(u64::from(attempt) * JID_SKIP_TICKS);
-        mint.next_jid(now)
+        let mut generator = self.mint.lock();
+        generator.skip(u64::from(attempt) * JID_SKIP_TICKS);
+        generator.next_jid(now)
     }
 
     /// Proposes a signed job to the log, and converts the outcome to an API result. Returns `None`
@@ -387,6 +398,8 @@ impl Jobs {
             Err(CommandError::NoTargets) => {
                 return Err(ApiError::new(ApiErrorCode::NoMatch, NO_MATCH));
             }
+
+            // Another job has this jid. The caller tries again with a new one.
             Err(CommandError::Conflict(_)) => return Ok(None),
             Err(refused @ CommandError::RequestIdReused) => refused.into(),
             Err(refused @ CommandError::Limit(_)) => {
@@ -477,6 +490,9 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
         return refuse(format!("the arguments: {error}"));
     }
+
+    // `raw_arguments` (the "words" in the message) are unparsed command-line arguments. They cannot
+    // be combined with parsed ones.
     if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
         return refuse(
             "the job has words beside arguments or keywords: give one or the other".into(),
@@ -527,8 +543,8 @@ fn request_id_for_attempt(request: RequestId, attempt: u8) -> RequestId {
 /// was written.
 pub fn propose_error_to_api(error: ProposeError) -> ApiError {
     let (code, message) = match error {
-        ProposeError::NoDiskSpace(room) => {
-            return ApiError::new(ApiErrorCode::Busy, format!("{room}; nothing was written"));
+        ProposeError::NoDiskSpace(shortage) => {
+            return ApiError::new(ApiErrorCode::Busy, format!("{shortage}; nothing was written"));
         }
         ProposeError::NoQuorum => {
             (ApiErrorCode::NoQuorum, "no quorum: nothing was written, try again")
@@ -552,19 +568,19 @@ mod tests {
     #[test]
     fn jids_strictly_increase_even_if_the_clock_goes_back() {
         let time = |micros: u64| LogicalTime::from_unix_micros(1_795_392_390_000_000 + micros);
-        let mut mint = JidGenerator::new(MasterId(107), LogicalTime::ZERO);
-        let mut last = mint.next_jid(time(0)).0;
+        let mut generator = JidGenerator::new(MasterId(107), LogicalTime::ZERO);
+        let mut last = generator.next_jid(time(0)).0;
         assert_eq!(last.to_string(), "20261123000630000007", "the slot is the id modulo 100");
 
         for micros in [0, 50, 99, 100, 5_000, 10, 5_100] {
-            let (jid, opened) = mint.next_jid(time(micros));
+            let (jid, opened) = generator.next_jid(time(micros));
             assert!(jid > last, "{jid} after {last}");
             assert_eq!(JobId::mint(opened, 7), jid, "the job opened when its name says");
             last = jid;
         }
 
-        mint.skip(JID_SKIP_TICKS);
-        assert!(mint.next_jid(time(0)).1 > time(1_000_000), "a second later");
+        generator.skip(JID_SKIP_TICKS);
+        assert!(generator.next_jid(time(0)).1 > time(1_000_000), "a second later");
     }
 
     #[test]
@@ -576,6 +592,8 @@ mod tests {
         assert_ne!(request_id_for_attempt(request, 1), request);
     }
 
+    /// Checks that `check` rejects malformed function names, a time to live that is out of range,
+    /// an empty user name, and a mix of raw and parsed arguments.
     #[test]
     fn invalid_submissions_are_refused_with_the_reason() {
         let submit = |function: &str, ttl_ms| SubmitJobRequest {
@@ -605,7 +623,7 @@ mod tests {
 
         for ttl_ms in [0, TTL_MS_MAX + 1] {
             let failure = check(&submit("test.ping", Some(ttl_ms)), "root")
-                .expect_err("no such time to live");
+                .expect_err("the time to live is out of range");
             assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
         }
 
@@ -614,6 +632,7 @@ mod tests {
             &SubmitJobRequest { raw_arguments: vec!["a".into()], ..submit("test.arg", None) },
             "root",
         );
-        assert!(both.expect_err("both").message.contains("words beside arguments or keywords"));
+        let failure = both.expect_err("raw and parsed arguments exclude each other");
+        assert!(failure.message.contains("words beside arguments or keywords"));
     }
 }

@@ -14,7 +14,8 @@ use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
 use saltern_wire::{Ordinal, Value};
 
-/// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan.
+/// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
+/// earlier dry run that it applies).
 pub(super) struct PlanProperties {
     pub revisions: Revisions,
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
@@ -22,8 +23,9 @@ pub(super) struct PlanProperties {
     pub by_admin: bool,
 }
 
-/// Copies the plan's arguments into a `state.apply_plan` call, and narrows `targets` to the plan's
-/// minions. Returns the properties that the job inherits, or `None` for any other function.
+/// Copies the arguments of a plan (an earlier dry run) into the `state.apply_plan` call that names
+/// it, and narrows `targets` to the plan's minions. Returns the properties that the job inherits,
+/// or `None` for any other function.
 ///
 /// Fails with `Invalid` if the call is malformed, and with `NotFound` if the plan does not exist.
 pub(super) fn fill_in_from_plan(
@@ -35,6 +37,8 @@ pub(super) fn fill_in_from_plan(
         return Ok(None);
     }
 
+    // `within` is an optional cut-off: only returns recorded within this time after the plan was
+    // opened belong to the plan.
     let PlanId { jid, within } =
         parse_plan_id(call).map_err(|message| ApiError::new(ApiErrorCode::Invalid, message))?;
     let record = tables
@@ -57,12 +61,16 @@ pub(super) fn fill_in_from_plan(
         None => None,
     };
 
+    // The call's arguments become the plan id, followed by the plan's own arguments.
     call.arguments =
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
     *targets &= plan.expected;
 
-    // Drop revisions that are no longer usable, except in the plan's own environment. Otherwise
+    // The plan pins one Git commit for each environment. A commit is usable while the cluster
+    // stores it as a current or earlier revision.
+    //
+    // Drop the commits that are no longer usable, except in the plan's own environment. Otherwise
     // frequent commits to one branch would invalidate unrelated plans. A minion that does need the
     // dropped files fails when it requests them.
     let mut revisions = plan.job.revisions.unwrap_or_default();

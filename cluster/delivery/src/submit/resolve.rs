@@ -92,17 +92,17 @@ impl Jobs {
         let (matcher, unmatched, budget) =
             self.matching.run(&request.caller, move || queued.compile_for_pillar()).await??;
 
-        let found = pillar
+        let matched = pillar
             .resolve(matcher, budget, &request.scope, &self.matching, &request.caller)
             .await?;
-        Ok((found, unmatched))
+        Ok((matched, unmatched))
     }
 }
 
 impl ResolveRequest {
     fn new(tables: &Arc<Tables>, actor: Option<&Actor>, target: &Target) -> Self {
         let token = actor.and_then(|actor| tables.token(actor.token?));
-        let sight = token.as_ref().map(|token| token.record.grant.read_scope()).unwrap_or_default();
+        let scope = token.as_ref().map(|token| token.record.grant.read_scope()).unwrap_or_default();
 
         let grant = match actor {
             Some(Actor { token: Some(_), .. }) => {
@@ -113,7 +113,7 @@ impl ResolveRequest {
         };
 
         let caller = actor.map(|actor| actor.name.clone()).unwrap_or_default();
-        Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, scope: sight }
+        Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, scope }
     }
 
     /// Resolves a target that needs only minion ids and fits the small budget for inline work.
@@ -135,8 +135,8 @@ impl ResolveRequest {
         // A target by id also selects minions outside the caller's scope, so that the state machine
         // refuses and audits the job.
         let among = if matcher.needs_grains() { self.scope.clone() } else { ReadScope::default() };
-        let found = self.tables.select(matcher, &among, budget)?;
-        Ok((found, self.unmatched(matcher, budget)?))
+        let matched = self.tables.select(matcher, &among, budget)?;
+        Ok((matched, self.unmatched(matcher, budget)?))
     }
 
     /// Returns the ids that the target lists but that are unknown or outside the caller's scope.

@@ -15,7 +15,7 @@ use saltern_wire::api::MissingMinion;
 use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog;
 use saltern_wire::job::ReturnRecord;
-use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED};
+use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +30,9 @@ const ERROR_CHARS_MAX: usize = 4000;
 /// far more memory than it does in the return.
 const STATES_MAX: usize = 50_000;
 
-/// The number of jobs that are read at a time when searching for plans.
+/// The number of jobs that are read at a time when searching for plans (dry runs of states).
 const JOBS_PER_PAGE: usize = 64;
-/// The maximum number of pages of jobs that are searched for plans.
+/// The maximum number of pages of jobs that are searched for plans (dry runs of states).
 const PAGES_MAX: usize = 64;
 
 /// An accumulator that groups equal state results from many minions into one summary.
@@ -54,8 +54,8 @@ pub fn parse_state_results(value: &Value) -> Option<Vec<StateSummary>> {
     entries.into_iter().map(|(tag, entry)| parse_state_result(tag, entry)).collect()
 }
 
-/// Summarises what the job `id` changed, or would change if it is a plan, on the minions in
-/// `scope`. Returns `None` if the job does not exist or targets none of these minions.
+/// Summarises what the job `id` changed, or would change if it is a plan (a dry run), on the
+/// minions in `scope`. Returns `None` if the job does not exist or targets none of these minions.
 ///
 /// Fails with `Large` if the distinct results are too large, and with `Store` if the tables cannot
 /// be read.
@@ -76,7 +76,7 @@ pub fn changes(
     let mut minions = tables.progress(&jid)?;
     let targeted = minions.len();
     minions.retain(|(_, minion, _)| scope.contains(minion));
-    minions.sort_by(|one, other| one.1.cmp(&other.1));
+    minions.sort_by(|(_, one, _), (_, other, _)| one.cmp(other));
     if minions.is_empty() {
         return Ok(None);
     }
@@ -101,6 +101,8 @@ pub fn changes(
                 latest_return = latest_return.max(record.recorded);
                 grouping.add(&record);
             }
+
+            // The minion has not returned, or has returned after the cut-off.
             late => {
                 let mut absent = missing(tables, presence, minion, progress, jid, stored.opened);
                 if late.is_some() {
@@ -121,6 +123,7 @@ pub fn changes(
     let cut_off = if is_complete { None } else { Some(latest_return.since(stored.opened)) };
     changes.plan = (stored.job.function == PLAN).then_some(PlanId { jid, within: cut_off });
 
+    // Also list the minions that the target names but that the job did not match.
     changes.missing.extend(
         explain_unmatched(tables, &stored.job.unmatched)
             .into_iter()
@@ -129,7 +132,8 @@ pub fn changes(
     Ok(Some(changes))
 }
 
-/// Returns the drift of the minions in `scope`, sorted by minion id.
+/// Returns the drift of the minions in `scope`, which is the states that a plan (a dry run) found
+/// to need changes. The result is sorted by minion id.
 ///
 /// For each minion and each distinct set of plan arguments (such as the SLS list), the drift comes
 /// from the newest such plan. Only the newest few thousand jobs are searched.
@@ -149,7 +153,8 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
     let mut before = None;
     let mut bytes = 0;
     for _ in 0..PAGES_MAX {
-        let page = tables.jobs(before, JOBS_PER_PAGE, false)?;
+        let only_open = false;
+        let page = tables.jobs(before, JOBS_PER_PAGE, only_open)?;
         let Some(last) = page.last() else { break };
         before = Some(last.jid);
 
@@ -164,6 +169,9 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
                 let unplanned = unplanned_by_call
                     .entry(*call_hash.as_bytes())
                     .or_insert_with(|| in_scope.clone());
+
+                // Visit the plan's targets for which no newer plan with these arguments has a
+                // result.
                 for number in &*unplanned & &job.targets {
                     let Some(drift) = drift_of(tables, job.jid, Ordinal(number), &later_jobs)?
                     else {
@@ -187,8 +195,8 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
     Ok(drifts)
 }
 
-/// Returns the drift that the plan `jid` found on one minion, or `None` if the minion returned no
-/// state results for it.
+/// Returns the drift (the states that need changes) that the dry run `jid` found on one minion, or
+/// `None` if the minion returned no state results for it.
 ///
 /// A state is left out if one of `later_jobs` has fixed it or reports its drift again.
 fn drift_of(
@@ -201,13 +209,15 @@ fn drift_of(
     let Some(mut states) = parse_state_results(&record.outcome.value) else { return Ok(None) };
     states.retain(StateSummary::is_drift);
 
-    for run in later_jobs {
+    for later_jid in later_jobs {
         if states.is_empty() {
             break;
         }
 
+        // A later result replaces the old one if it shows drift again, or shows that the state is
+        // now in order.
         let later = tables
-            .return_of(run, ordinal)?
+            .return_of(later_jid, ordinal)?
             .and_then(|record| parse_state_results(&record.outcome.value));
         let newer = later.iter().flatten().filter(|summary| {
             summary.is_drift()
@@ -231,10 +241,12 @@ fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {
 }
 
 impl ChangesBuilder {
-    /// Adds one minion's return to the summary.
+    /// Adds one minion's return to the summary, in which minions with equal results are grouped.
+    /// `self.bytes` tracks the size of the summary, so that the caller can limit it.
     fn add(&mut self, ReturnRecord { minion, outcome, .. }: &ReturnRecord) {
         let Some(states) = parse_state_results(&outcome.value) else {
-            // The return has no state results, so list its text as an error of this minion.
+            // The return has no state results, so list its text as an error of this minion. The
+            // value is either one message or an array of messages.
             let messages = outcome
                 .value
                 .as_array()
@@ -262,7 +274,9 @@ impl ChangesBuilder {
             self.changes.unchanged.push(minion.clone());
         }
 
-        // Merge every state that is not unchanged with the equal results of other minions.
+        // Merge every state that is not unchanged with the equal results of other minions. A
+        // result's JSON text is its key. Each group remembers the highest position at which its
+        // state ran on any minion.
         for (position, state) in states
             .into_iter()
             .enumerate()
@@ -317,8 +331,10 @@ fn parse_state_result(tag: &str, entry: &Value) -> Option<StateSummary> {
         ["__id__", "name", "__source__", "comment"].map(|key| value_to_text(&entry[key]));
     let mut changes = entry.get("changes")?.clone();
     let cause = serde_json::from_value(entry[CAUSE_KEY].clone()).ok();
+
+    // As in Salt, a `result` of null means that a dry run found something to change.
     let status = match entry.get("result")?.as_bool() {
-        Some(false) if comment.starts_with(REFUSED) => StateStatus::Refused,
+        Some(false) if entry[REFUSED_KEY] == true => StateStatus::Refused,
         Some(false) => StateStatus::Failed,
         None => StateStatus::WouldChange,
         Some(true) if cause.is_some() => StateStatus::WouldChange,

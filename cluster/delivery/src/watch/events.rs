@@ -116,6 +116,9 @@ pub fn events(
 
 impl EventStream {
     /// Waits for the next event. Returns `None` once the master shuts down.
+    ///
+    /// Events come from applied log entries (signalled by `pushed`), from this master's notices,
+    /// from changes in which minions are connected, and from masters being quarantined.
     async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.queue.pop_front() {
@@ -146,9 +149,9 @@ impl EventStream {
                     Err(RecvError::Lagged(missed)) => self.queue.push_back(lag_event(missed, now)),
                     Err(RecvError::Closed) => return None,
                 },
-                (master, cause) = next_quarantined(&mut self.quarantined) => {
+                (master, reason) = next_quarantined(&mut self.quarantined) => {
                     let tables = self.replica.tables();
-                    self.queue.extend(quarantine_event(master, &cause, tables, self.replica.now()));
+                    self.queue.extend(quarantine_event(master, &reason, tables, self.replica.now()));
                 }
             }
         }
@@ -204,8 +207,8 @@ fn gap_event(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     Event { tag: "salt/gap".into(), revision: LogIndex(revision), position, time, data }
 }
 
-/// Waits until a master reports that it has quarantined itself, and returns its id and reason.
-/// Never completes if there is no subscription.
+/// Waits until a master reports that it has quarantined itself (stopped serving because it cannot
+/// trust its own data), and returns its id and reason. Never completes if there is no subscription.
 ///
 /// Missed reports are skipped, because the cluster status also shows quarantined masters.
 async fn next_quarantined(
@@ -314,8 +317,8 @@ pub fn events_of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
             Effect::Released { jid, ordinals } => {
                 emit(format!("salt/job/{jid}/batch"), batch_data(*jid, ordinals, tables));
             }
-            Effect::JobStatusChanged { jid, status: stand, by } => {
-                let action = match (stand.end_reason, stand.paused) {
+            Effect::JobStatusChanged { jid, status, by } => {
+                let action = match (status.end_reason, status.paused) {
                     (Some(EndReason::Killed), _) => "killed",
                     (Some(EndReason::Failhard), _) => "failhard",
                     (None, true) => "paused",
@@ -412,8 +415,8 @@ fn return_data(record: &ReturnRecord, job: Option<&Job>) -> Value {
     data
 }
 
-/// Builds the data of a `salt/job/<jid>/batch` event: the minions that just got a slot, and the
-/// numbers of queued and running minions.
+/// Builds the data of a `salt/job/<jid>/batch` event: the minions in `ordinals`, whose turn in the
+/// batch has just come, and the numbers of queued and running minions.
 fn batch_data(jid: JobId, ordinals: &RoaringBitmap, tables: &Tables) -> Value {
     let mut minions: Vec<MinionId> =
         ordinals.iter().filter_map(|ordinal| tables.name_of(Ordinal(ordinal))).collect();
@@ -452,6 +455,8 @@ mod tests {
     use saltern_consensus::replica::memory::{MemoryReplica, master_key};
     use saltern_store::command::{Command, KeyCommand};
 
+    /// Checks that `RecentEntries`, the buffer of applied log entries behind the event stream,
+    /// keeps every entry of a burst that makes an ordinary subscriber lag.
     #[tokio::test]
     async fn a_burst_that_overflows_a_subscription_leaves_no_gap_in_the_buffer() {
         let consensus = MemoryReplica::bootstrap(1).remove(0);
@@ -460,6 +465,7 @@ mod tests {
         let newest = RecentEntries::observing(&consensus);
         let mut subscriber = consensus.subscribe();
 
+        // Applies one log entry, a key submission, and returns its index.
         let submit = |number| {
             let minion = MinionId::new(format!("web-{number}")).expect("an id");
             consensus
@@ -489,7 +495,7 @@ mod tests {
         assert_eq!(
             entries_after(before - 1).err(),
             Some(Gap { floor: before }),
-            "it began with the master"
+            "entries from before the buffer was created are a gap"
         );
     }
 }

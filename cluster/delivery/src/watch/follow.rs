@@ -91,6 +91,7 @@ impl JobFollower {
         loop {
             match self.queue.pop_front() {
                 Some(QueuedItem::Event(event)) => return Some(event),
+                // Only the minion's ordinal (its number) was queued. Read the return itself now.
                 Some(QueuedItem::Recorded(ordinal)) => {
                     match self.replica.tables().return_of(&self.jid, ordinal) {
                         Ok(Some(record)) => {
@@ -123,6 +124,7 @@ impl JobFollower {
             if needs_replay {
                 match self.replay() {
                     Ok(true) => {}
+                    // The job no longer exists.
                     Ok(false) => return None,
                     Err(error) => {
                         tracing::error!(jid = %self.jid, %error, "a job cannot be read");
@@ -168,20 +170,24 @@ impl JobFollower {
     /// Queues the events for the effects of `entry` that concern this job. Returns `true` if the
     /// entry installed a snapshot, in which case the tables must be read again.
     fn handle_entry(&mut self, entry: &AppliedEntry) -> bool {
-        let mut replaced = false;
+        let mut snapshot_installed = false;
         for effect in &entry.effects {
             match effect {
-                Effect::SnapshotInstalled => replaced = true,
+                Effect::SnapshotInstalled => snapshot_installed = true,
                 Effect::Returned { record } if record.jid == self.jid => self.handle_return(record),
+                // The job has ended for one minion without a return, for example by expiring.
                 Effect::Settled { jid, ordinal, progress } if *jid == self.jid => {
                     self.handle_settled(*ordinal, *progress);
                 }
+
+                // A batch job was released to more minions, or was paused, resumed or ended.
                 Effect::Released { jid, .. } | Effect::JobStatusChanged { jid, .. }
                     if *jid == self.jid =>
                 {
                     self.handle_batch()
                 }
                 Effect::JobDone { jid } if *jid == self.jid => self.finish(entry.revision),
+                // These effects concern other jobs, or produce no job event.
                 Effect::Returned { .. }
                 | Effect::Settled { .. }
                 | Effect::JobDone { .. }
@@ -198,7 +204,7 @@ impl JobFollower {
             }
         }
 
-        replaced
+        snapshot_installed
     }
 
     fn handle_return(&mut self, record: &ReturnRecord) {

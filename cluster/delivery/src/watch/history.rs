@@ -1,8 +1,8 @@
 //! The step-by-step history of one minion's part in a job.
 //!
-//! [`gather_facts`] gathers the facts. Decisions and their times come from the replicated tables, and the
-//! minion's location comes from presence. The pure function [`history`] turns these facts into a
-//! [`JobHistory`].
+//! [`gather_facts`] collects the facts. Decisions and their times come from the replicated tables,
+//! and the minion's location comes from presence. The pure function [`history`] turns these facts
+//! into a [`JobHistory`].
 //!
 //! The tables store only one row per minion, with its current progress and the time of the last
 //! change. The time of acceptance is therefore lost once the return arrives. The history then shows
@@ -52,7 +52,7 @@ pub struct HistoryFacts {
     /// The time at which two agents were found to use the minion's key, unless an operator has
     /// resolved that since.
     pub cloned: Option<LogicalTime>,
-    /// The minion's presence.
+    /// The minion's connection status and its master.
     pub whereabouts: MinionPresence,
     /// The name of the master to which the minion is or was last attached.
     pub attached_to: Option<String>,
@@ -60,8 +60,9 @@ pub struct HistoryFacts {
     pub offer_again_ms: u64,
 }
 
-/// Gathers the facts about the part of `minion` in the job `jid`. Returns `None` if the job does
-/// not exist or does not target the minion.
+/// Gathers the facts from which the history of the job `jid` on `minion` is told to an operator.
+/// `whereabouts` says whether and where the minion is connected. Returns `None` if the job does not
+/// exist or does not target the minion.
 ///
 /// Fails if the tables cannot be read.
 pub fn gather_facts(
@@ -72,36 +73,37 @@ pub fn gather_facts(
     minion: &MinionId,
 ) -> Result<Option<HistoryFacts>, StoreError> {
     let Some(ordinal) = tables.ordinal_of(minion) else { return Ok(None) };
-    let (Some(job), Some(progress)) = (tables.job(&jid)?, tables.progress_of(&jid, ordinal)?)
+    let (Some(stored), Some(progress)) = (tables.job(&jid)?, tables.progress_of(&jid, ordinal)?)
     else {
         return Ok(None);
     };
 
-    let name = |id| super::view::master_name(id, master_list);
-    let answer = tables.return_of(&jid, ordinal)?.map(|record| {
-        let via = name(record.via);
+    let master_name = |id| super::view::master_name(id, master_list);
+    let recorded_return = tables.return_of(&jid, ordinal)?.map(|record| {
+        let via = master_name(record.via);
         (record, via)
     });
 
     Ok(Some(HistoryFacts {
         jid,
         minion: minion.clone(),
-        function: job.job.function.clone(),
-        user: job.job.user.clone(),
-        submitted_at: name(job.job.master),
-        opened: job.opened,
-        revision: job.revision,
-        targeted: job.expected.len(),
-        ttl_ms: job.batch.map_or(job.job.ttl_ms, |batch| {
+        function: stored.job.function.clone(),
+        user: stored.job.user.clone(),
+        submitted_at: master_name(stored.job.master),
+        opened: stored.opened,
+        revision: stored.revision,
+        targeted: stored.expected.len(),
+        // In a batch job, the minion must claim its slot some time before the slot times out.
+        ttl_ms: stored.batch.map_or(stored.job.ttl_ms, |batch| {
             batch.policy.slot_timeout_ms.saturating_sub(OFFER_CUTOFF_MS)
         }),
-        batched: job.batch.is_some(),
+        batched: stored.batch.is_some(),
         progress,
         enrolled: tables.facts(minion)?.map(|facts| facts.enrolled),
-        recorded_return: answer,
+        recorded_return,
         conflicts: tables.conflicts_of(&jid, ordinal)?,
         cloned: tables.cloned_since(minion),
-        attached_to: whereabouts.master.map(name),
+        attached_to: whereabouts.master.map(master_name),
         whereabouts,
         offer_again_ms: tables.settings().offer_again_ms,
     }))
@@ -206,14 +208,19 @@ fn presence_step(facts: &HistoryFacts) -> HistoryStep {
     }
 }
 
-/// Returns the steps that describe the minion's current progress in the job: what is still awaited,
-/// or how the job ended for it.
+/// Returns the steps of a job's history that describe the minion's current progress: what is still
+/// awaited, or how the job ended for it.
+///
+/// The steps are shown to an operator. The first argument of `step` is the time of the step, if
+/// known.
 fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let (progress, since) = facts.progress;
     let minion = &facts.minion;
     match progress {
         Progress::Returned | Progress::Failed | Progress::Interrupted => return_steps(facts),
+        // The job is held back until a batch slot is free or an older deployment has finished.
         Progress::Held => vec![presence_step(facts)],
+        // The job is on offer, but the minion has not accepted it yet.
         Progress::Waiting => {
             let ttl_start = if facts.batched { "its turn came" } else { "the job was opened" };
             let text = match facts.whereabouts.presence {
@@ -264,6 +271,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             );
             vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
+
+        // The minion can no longer answer, because it was reinstalled or lost its key.
         Progress::Unreachable if facts.enrolled.is_some_and(|enrolled| enrolled > facts.opened) => {
             let text = format!(
                 "{minion} was installed anew after the job was opened: \
@@ -288,6 +297,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         Progress::Superseded => {
             vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment took its place")]
         }
+
+        // The batch was started with `failhard`.
         Progress::Skipped => {
             vec![step(
                 Some(since),
@@ -310,7 +321,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
 fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let minion = &facts.minion;
     let Some((record, via)) = &facts.recorded_return else {
-        // A return is purged before its progress row. Both are removed within one retention period.
+        // The minion has returned, but the content of its return has been purged. A return is
+        // purged before its progress row, and both within one retention period.
         return vec![step(
             Some(facts.progress.1),
             HistoryStepKind::Committed,
@@ -318,6 +330,7 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         )];
     };
 
+    // `Interrupted` means that the minion crashed while it ran the job.
     let ran = if facts.progress.0 == Progress::Interrupted {
         format!(
             "{minion} accepted it, and a crash took it before it had a result; \
@@ -347,9 +360,13 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
     match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
         (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
+        // Outside a batch, a job is only held back while the minion has yet to finish an older
+        // deployment.
         (Progress::Held, _) if !facts.batched => {
             Some("it owes an older deployment first: saltern job active".into())
         }
+
+        // The minion is waiting for a free slot in the batch.
         (Progress::Held, _) => Some(format!(
             "saltern job show {jid} says who is at work; \
              a paused one goes on with saltern job resume {jid}"
@@ -359,11 +376,13 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
              or, if it is off for good, run `saltern key delete {minion}` and `saltern job resume \
              {jid}`"
         )),
+        // `Unreachable` means that the minion was reinstalled or lost its key before it answered.
         (Progress::Unreachable, _) if facts.batched => Some(format!(
             "if the batch is paused, make sure that the job no longer runs on {minion}, \
              then run `saltern job resume {jid}`"
         )),
         (Progress::Waiting, Presentness::Connected) => None,
+        // The presence is unknown because the minion's master is unreachable.
         (Progress::Waiting | Progress::Accepted, Presentness::Unknown) => Some(
             "bring its master back, or wait until it has found another one: saltern cluster status"
                 .into(),
@@ -457,11 +476,13 @@ mod tests {
         assert_eq!(history(&facts).remedy, None);
     }
 
+    /// Checks which kinds of step a job's history shows, and which remedy (advice for the operator)
+    /// it gives, for a minion that has not returned.
     #[test]
     fn every_state_has_its_steps_and_its_remedy() {
         // Each case has a progress and a presence, then the expected steps and a part of the
         // remedy.
-        for (progress, presence, expect, remedy) in [
+        for (progress, presence, expected_kinds, expected_remedy) in [
             (
                 Progress::Waiting,
                 Presentness::Disconnected,
@@ -514,10 +535,13 @@ mod tests {
             let mut facts = waiting();
             facts.progress = (progress, at(9));
             facts.whereabouts.presence = presence;
-            assert_eq!(kinds(&facts), expect, "{progress:?}");
-            let found = history(&facts).remedy;
-            assert_eq!(found.is_some(), remedy.is_some(), "{progress:?}");
-            assert!(found.unwrap_or_default().contains(remedy.unwrap_or_default()), "{progress:?}");
+            assert_eq!(kinds(&facts), expected_kinds, "{progress:?}");
+            let actual_remedy = history(&facts).remedy;
+            assert_eq!(actual_remedy.is_some(), expected_remedy.is_some(), "{progress:?}");
+            assert!(
+                actual_remedy.unwrap_or_default().contains(expected_remedy.unwrap_or_default()),
+                "{progress:?}"
+            );
         }
     }
 
@@ -536,6 +560,9 @@ mod tests {
         assert!(in_batch(Progress::Unreachable).contains("saltern job resume"));
     }
 
+    /// Checks the history that an operator sees for a minion that has returned in a batch job.
+    /// `waiting()` gives the facts before the return, and `conflicts` counts further returns that
+    /// differed from the recorded one.
     #[test]
     fn the_history_of_a_return_names_the_master_that_committed_it() {
         let outcome = Outcome {
@@ -558,10 +585,10 @@ mod tests {
 
         facts.progress = (Progress::Returned, at(5));
         facts.recorded_return = Some((record, "m3".into()));
-        let told = step_texts(&facts);
+        let steps = step_texts(&facts);
         assert_eq!(kinds(&facts), ["opened", "slot", "accepted", "committed", "conflict"]);
-        assert_eq!(told[2].1, "web-b accepted it, and it ended after 120 ms with 0");
-        assert_eq!(told[3].1, "its result came through m3, and a majority had it on disk");
+        assert_eq!(steps[2].1, "web-b accepted it, and it ended after 120 ms with 0");
+        assert_eq!(steps[3].1, "its result came through m3, and a majority had it on disk");
         assert_eq!(history(&facts).steps[3].at, Some(at(5)));
 
         facts.progress.0 = Progress::Interrupted;

@@ -44,8 +44,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Creates the handle from this master's replica, its presence and its log of refused requests.
-    /// From now on, the newest log entries are buffered for event streams.
+    /// Creates the handle from this master's replica, its view of connected minions and its log of
+    /// refused requests. From now on, the newest log entries are buffered for event streams.
     pub fn new(
         replica: Arc<dyn Replica>,
         presence: Presence,

@@ -41,6 +41,7 @@ pub(super) fn presence_events(
     let master_list = tables.master_list().and_then(|signed| signed.decode_unverified().ok());
     let name = |master| master_name(master_list.as_ref(), master);
 
+    // These events do not come from the Raft log, so they have no revision or position.
     let event = |tag: &str, data: Value| Event {
         tag: tag.to_owned(),
         revision: LogIndex(0),
@@ -67,9 +68,10 @@ pub(super) fn presence_events(
     }
 
     // Saltern's own events also name the masters involved.
-    let at = |(id, master): (&MinionId, MasterId)| json!({ "id": id, "master": name(master) });
-    let connected: Vec<Value> = change.arrived().map(at).collect();
-    let disconnected: Vec<Value> = change.lost().map(at).collect();
+    let with_master =
+        |(id, master): (&MinionId, MasterId)| json!({ "id": id, "master": name(master) });
+    let connected: Vec<Value> = change.arrived().map(with_master).collect();
+    let disconnected: Vec<Value> = change.lost().map(with_master).collect();
     let moved = change
         .moved()
         .map(|(id, from, to)| json!({ "id": id, "from": name(from), "to": name(to) }));
@@ -85,6 +87,7 @@ pub(super) fn presence_events(
         }
     }
 
+    // Omit Salt's per-minion `start` events when many minions connect at once.
     if connected.len() <= STARTS_MAX {
         for (minion, _) in change.arrived() {
             let text = format!("Minion {minion} started at {time}");

@@ -28,7 +28,8 @@ const ENTRIES_MAX: usize = 16 * 1024;
 /// holds most of this memory for a while anyway.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The estimated size of one effect without its variable-length content, in bytes.
+/// The estimated size in bytes of one effect (a change that a log entry made), without its
+/// variable-length content.
 const EFFECT_BYTES: usize = 256;
 
 /// The maximum length of a cursor as text: a `u64`, a dot and a `u32`.
@@ -284,12 +285,19 @@ mod tests {
         }
     }
 
+    /// Runs random schedules against `Ring`, a master's bounded buffer of recently applied log
+    /// entries.
+    ///
+    /// A reader follows the events with a cursor (a log index and a position in that entry) and
+    /// switches between masters. It must see each event once and in order, unless the ring reports
+    /// a gap because it no longer holds the next entries.
     #[test]
     fn a_reader_that_switches_masters_sees_each_event_once_in_order_or_a_gap() {
         let mut gaps = 0;
         let mut events_checked = 0;
         for seed in 0..300 {
-            // Three masters apply the same log at different speeds, each into a small buffer.
+            // Three masters apply the same log at different speeds. Each ring starts after index 0
+            // and holds 12 entries, with no limit on bytes.
             let mut random_below = seeded_random(seed);
             let mut rings: Vec<Ring> = (0..3).map(|_| Ring::bounded(0, 12, usize::MAX)).collect();
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
@@ -299,7 +307,7 @@ mod tests {
             let mut reader_master = 0;
             let mut cursor = Cursor::after_entry(0);
             let mut seen = Vec::new();
-            let mut from = cursor;
+            let mut last_gap_end = cursor;
 
             for _ in 0..120 {
                 match random_below(8) {
@@ -337,9 +345,12 @@ mod tests {
                         let ring = &rings[reader_master];
                         if let Err(Gap { floor }) = read(ring, &mut cursor, &mut seen) {
                             gaps += 1;
-                            assert!(cursor < Cursor::after_entry(floor), "a gap that is none");
+                            assert!(
+                                cursor < Cursor::after_entry(floor),
+                                "a false gap was reported"
+                            );
                             cursor = Cursor::after_entry(floor);
-                            from = cursor;
+                            last_gap_end = cursor;
                             seen = Vec::new();
                         }
                     }
@@ -352,14 +363,15 @@ mod tests {
                 let events = u32::try_from(entry.effects.len()).expect("few");
                 (0..events).map(|position| Cursor { revision: entry.index, position })
             });
-            let expect: Vec<Cursor> = all.filter(|at| *at > from).take(seen.len()).collect();
-            assert_eq!(seen, expect, "seed {seed}");
+            let expected: Vec<Cursor> =
+                all.filter(|at| *at > last_gap_end).take(seen.len()).collect();
+            assert_eq!(seen, expected, "seed {seed}");
             events_checked += seen.len();
         }
 
         assert!(
             gaps > 20 && events_checked > 2000,
-            "{gaps} gaps, {events_checked} events: nothing was tried"
+            "{gaps} gaps, {events_checked} events: the test covered too little"
         );
     }
 

@@ -48,7 +48,7 @@ const SHORTENED_CHARS: usize = 8 * 1024;
 pub enum Returns {
     /// All returns. Building the view fails if their total size exceeds this number of bytes.
     All(usize),
-    /// One page of returns, from the minions whose ordinals are higher than this one.
+    /// One page of returns, from the minions whose numbers in the tables are higher than this one.
     After(Ordinal),
     /// All returns, with long ones truncated to the start of their text. The given minion's return
     /// is not truncated.
@@ -75,7 +75,8 @@ pub fn job_view(
 
     let (returns, next) = read_returns(tables, jid, selection, master_list.as_ref())?;
 
-    // A minion is missing if it has no return, either here or on another page.
+    // A minion is missing if it has no return, either here or on another page. `Returns::After`
+    // selects only one page of returns.
     let mut minions = Vec::new();
     let mut missing_minions = Vec::new();
     for (_, minion, progress) in progress {
@@ -95,6 +96,7 @@ pub fn job_view(
         minions.push(minion);
     }
 
+    // Explain the names in the job's target that matched no minion.
     let unmatched = explain_unmatched(tables, &stored.job.unmatched);
     minions.sort();
     missing_minions.sort_by(|one, other| one.minion.cmp(&other.minion));
@@ -123,8 +125,11 @@ pub fn job_view(
     }))
 }
 
-/// Reads the returns of `jid` that `selection` chooses. Also returns the ordinal after which the
-/// next page begins, if there may be one.
+/// Reads the returns of `jid` that `selection` chooses. Also returns the ordinal (minion number)
+/// after which the next page begins, if there may be one.
+///
+/// `All` reads every return, and fails above its size limit. `After` reads one page. `Shortened`
+/// reads every return and truncates the long ones, except that of the minion that it names.
 fn read_returns(
     tables: &Tables,
     jid: JobId,
@@ -134,6 +139,8 @@ fn read_returns(
     let mut returns = BTreeMap::new();
     let mut bytes = 0;
     let mut after = if let Returns::After(ordinal) = selection { Some(*ordinal) } else { None };
+
+    // Read one return at a time, because each may be large.
     while let Some(record) = tables.returns_after(&jid, after, 1)?.pop() {
         after = Some(record.ordinal);
         let mut view = return_view(&record, master_list);
@@ -260,6 +267,7 @@ pub fn missing(
         return MissingMinion::new(minion, progress, "reinstalled: unknown whether it ran");
     }
 
+    // A minion is marked as cloned if several machines use its identity. Report it as disconnected.
     let depends_on_presence =
         matches!(progress, Progress::Waiting | Progress::Accepted | Progress::Expired);
     if depends_on_presence && tables.cloned_since(&minion).is_some() {
@@ -267,6 +275,7 @@ pub fn missing(
         return MissingMinion { presence: Some(Presentness::Disconnected), ..missing };
     }
 
+    // If the minion reports what it is doing for this job, that activity is the reason.
     let whereabouts = presence.where_is(&minion);
     let activity = activity(progress, &whereabouts, jid);
     let reason = match &activity {
@@ -302,12 +311,14 @@ pub fn master_name(id: MasterId, master_list: Option<&MasterList>) -> String {
 mod tests {
     use super::*;
 
+    /// Checks the text that explains a missing return, for combinations of the minion's progress in
+    /// the job, its connection state, and the time since which it has been in that state.
     #[test]
     fn every_missing_minion_has_a_reason() {
         use Presentness::{Connected, Disconnected, Unknown};
 
         let since = LogicalTime::from_unix_micros(1_795_392_390_290_128);
-        for (progress, presence, since, expect) in [
+        for (progress, presence, since, expected_reason) in [
             (Progress::Waiting, Connected, None, "not delivered yet"),
             (
                 Progress::Waiting,
@@ -346,7 +357,7 @@ mod tests {
                 congestion_refusal: None,
                 progress: None,
             };
-            assert_eq!(reason(progress, &whereabouts), expect);
+            assert_eq!(reason(progress, &whereabouts), expected_reason);
         }
     }
 }

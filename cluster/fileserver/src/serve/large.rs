@@ -19,18 +19,20 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The maximum total size of the extracted files, in bytes.
+/// The maximum total size of the large files that are extracted from git into temporary files for
+/// serving, in bytes.
 const BYTES_MAX: u64 = 4 << 30;
 
-/// The maximum number of extracted files. Each one uses a file descriptor.
+/// The maximum number of large files that are extracted from git into temporary files. Each one
+/// uses a file descriptor.
 const FILES_MAX: u64 = 64;
 
 /// The maximum number of files that are extracted at the same time. Each extraction uses a git
 /// process and a CPU core.
 const WRITERS_MAX: usize = 2;
 
-/// The time for which an extracted file is retained. A rollout is over by then, and the Raft log
-/// needs the space on the same disk.
+/// The time for which a large file stays extracted from git for serving. A rollout is over by then,
+/// and the Raft log needs the space on the same disk.
 const RETENTION: Duration = Duration::from_secs(30 * 60);
 
 /// A cache of large git blobs that have been extracted into temporary files.
@@ -66,12 +68,12 @@ impl LargeFiles {
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Self {
-        let plain = Arc::new(ObjectCache::new(BYTES_MAX));
+        let extracted = Arc::new(ObjectCache::new(BYTES_MAX));
         let writers = Arc::new(Semaphore::new(WRITERS_MAX));
         Self {
             files,
             dir: dir.into(),
-            extracted: plain,
+            extracted,
             writers,
             tasks: tasks.clone(),
             stop: stop.clone(),

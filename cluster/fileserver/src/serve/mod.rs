@@ -37,8 +37,8 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// The memory that a cached object is assumed to use in addition to its content, in bytes.
 const OBJECT_OVERHEAD_BYTES: u64 = 256;
 
-/// The maximum number of revisions that stay open. Their parsed directories are in one shared
-/// cache.
+/// The maximum number of file revisions whose directory views the file server caches. Their parsed
+/// directories are in one shared cache.
 const VIEWS_MAX: u64 = 8;
 
 /// The maximum number of minion reads that may occupy a blocking thread at the same time.
@@ -395,8 +395,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_invalid(answer: Result<FileResponse, ServeError>, expected_message: &str) {
-        let Err(ServeError::Invalid(cause)) = answer else { panic!("{answer:?}") };
+    fn assert_invalid(response: Result<FileResponse, ServeError>, expected_message: &str) {
+        let Err(ServeError::Invalid(cause)) = response else { panic!("{response:?}") };
         assert!(cause.contains(expected_message), "{cause}");
     }
 
@@ -406,9 +406,9 @@ mod tests {
         let earlier = cluster.push(TREE, "base", &[("web/motd", "old")]).await;
         cluster.push(TREE, "base", &[("web/motd", "newer")]).await;
 
-        let answer = call(&cluster, FileRequest::Read(read_of(earlier, &["web/motd"]))).await;
+        let response = call(&cluster, FileRequest::Read(read_of(earlier, &["web/motd"]))).await;
 
-        assert_eq!(answer, parts(&[(3, "old")]));
+        assert_eq!(response, parts(&[(3, "old")]));
     }
 
     #[tokio::test(start_paused = true)]
@@ -416,9 +416,9 @@ mod tests {
         let cluster = TestCluster::start().await;
         let pillar = cluster.push(TreeKind::Pillar, "base", &[("db.sls", "password: x")]).await;
 
-        let answer = call(&cluster, FileRequest::Read(read_of(pillar, &["db.sls"]))).await;
+        let response = call(&cluster, FileRequest::Read(read_of(pillar, &["db.sls"]))).await;
 
-        assert_invalid(answer, "is not a usable revision");
+        assert_invalid(response, "is not a usable revision");
     }
 
     #[tokio::test(start_paused = true)]
@@ -427,9 +427,9 @@ mod tests {
         let commit = cluster.store(TREE, &[("motd", "hello")]);
         cluster.repository(TREE).hold(commit).unwrap();
 
-        let answer = call(&cluster, FileRequest::Read(read_of(commit, &["motd"]))).await;
+        let response = call(&cluster, FileRequest::Read(read_of(commit, &["motd"]))).await;
 
-        assert_invalid(answer, "is not a usable revision");
+        assert_invalid(response, "is not a usable revision");
     }
 
     #[tokio::test(start_paused = true)]
@@ -437,10 +437,10 @@ mod tests {
         let cluster = TestCluster::start().await;
         let revision = cluster.push(TREE, "base", &[("web/motd", "hello")]).await;
 
-        let answer =
+        let response =
             call(&cluster, FileRequest::Read(read_of(revision, &["web/../../motd"]))).await;
 
-        assert_invalid(answer, "contains `..`");
+        assert_invalid(response, "contains `..`");
     }
 
     #[tokio::test(start_paused = true)]
@@ -449,9 +449,9 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
 
         let read = read_of(revision, &["motd"; OBJECTS_PER_READ_MAX + 1]);
-        let answer = call(&cluster, FileRequest::Read(read)).await;
+        let response = call(&cluster, FileRequest::Read(read)).await;
 
-        assert_invalid(answer, "objects: ask for 1 to");
+        assert_invalid(response, "objects: ask for 1 to");
     }
 
     #[tokio::test(start_paused = true)]
@@ -462,9 +462,9 @@ mod tests {
 
         let read =
             ObjectReadRequest { offset: 1, length: 5, ..read_of(revision, &["a", "b", "c"]) };
-        let answer = call(&cluster, FileRequest::Read(read)).await;
+        let response = call(&cluster, FileRequest::Read(read)).await;
 
-        assert_eq!(answer, parts(&[(4, "bcd"), (4, "ef")]));
+        assert_eq!(response, parts(&[(4, "bcd"), (4, "ef")]));
     }
 
     #[tokio::test(start_paused = true)]
@@ -473,9 +473,9 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("a", "abcd"), ("b", "ef")]).await;
 
         let read = ObjectReadRequest { length: 0, ..read_of(revision, &["a", "b"]) };
-        let answer = call(&cluster, FileRequest::Read(read)).await;
+        let response = call(&cluster, FileRequest::Read(read)).await;
 
-        assert_eq!(answer, parts(&[(4, ""), (2, "")]));
+        assert_eq!(response, parts(&[(4, ""), (2, "")]));
     }
 
     #[tokio::test(start_paused = true)]
@@ -485,10 +485,10 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("large", &content)]).await;
 
         let read = ObjectReadRequest { offset: 3, ..read_of(revision, &["large"]) };
-        let answer = call(&cluster, FileRequest::Read(read)).await;
+        let response = call(&cluster, FileRequest::Read(read)).await;
 
         let expected = parts(&[(1_100_000, &content[3..3 + FETCH_PART_BYTES_MAX])]);
-        assert!(answer == expected, "the part differs");
+        assert!(response == expected, "the part differs");
     }
 
     #[tokio::test(start_paused = true)]
@@ -497,18 +497,18 @@ mod tests {
         let revision = cluster.push(TREE, "base", &[("motd", "hello")]).await;
         cluster.repository(TREE).damage(ObjectId::of(ObjectKind::Blob, b"hello").unwrap());
 
-        let answer = call(&cluster, FileRequest::Read(read_of(revision, &["motd"]))).await;
+        let response = call(&cluster, FileRequest::Read(read_of(revision, &["motd"]))).await;
 
-        assert!(matches!(answer, Err(ServeError::TryAnotherMaster(_))), "{answer:?}");
+        assert!(matches!(response, Err(ServeError::TryAnotherMaster(_))), "{response:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn minions_cannot_push_files_by_default() {
         let cluster = TestCluster::start().await;
 
-        let answer = call(&cluster, push_of("etc/motd", "hello")).await;
+        let response = call(&cluster, push_of("etc/motd", "hello")).await;
 
-        assert_invalid(answer, "masters take no files from minions");
+        assert_invalid(response, "masters take no files from minions");
     }
 
     #[tokio::test(start_paused = true)]
@@ -516,10 +516,10 @@ mod tests {
         let cluster = TestCluster::start().await;
         allow_pushes(&cluster).await;
 
-        let answer = call(&cluster, push_of("/etc/motd", "hello")).await;
+        let response = call(&cluster, push_of("/etc/motd", "hello")).await;
 
         let kept = cluster.data_dir.path().join("minions/web-1/files/etc/motd");
-        assert_eq!(answer, Ok(FileResponse::Received { master: "m1".into(), bytes: 5 }));
+        assert_eq!(response, Ok(FileResponse::Received { master: "m1".into(), bytes: 5 }));
         assert_eq!(std::fs::read_to_string(kept).unwrap(), "hello");
     }
 
@@ -528,8 +528,8 @@ mod tests {
         let cluster = TestCluster::start().await;
         allow_pushes(&cluster).await;
 
-        let answer = call(&cluster, push_of("../../db-1/files/motd", "hello")).await;
+        let response = call(&cluster, push_of("../../db-1/files/motd", "hello")).await;
 
-        assert_invalid(answer, "contains `..`");
+        assert_invalid(response, "contains `..`");
     }
 }

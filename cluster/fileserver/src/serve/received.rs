@@ -15,8 +15,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// The maximum number of files and directories for one minion. Each counts as at least
-/// `1 / ENTRIES_MAX` of the quota, which bounds the directory walk that measures the usage.
+/// The maximum number of files and directories that one minion may upload. Each counts as at least
+/// `1 / ENTRIES_MAX` of the minion's byte quota, which bounds the directory walk that measures the
+/// usage.
 const ENTRIES_MAX: u64 = 1024;
 
 /// The number of bytes that uploads must leave free in addition to the disk's reserve. The Raft log
@@ -53,10 +54,12 @@ pub(super) fn store(
     push: &FileUploadPart,
     limits: UploadLimits,
 ) -> io::Result<u64> {
-    let UploadLimits { quota, free_bytes: room_bytes, now } = limits;
+    let UploadLimits { quota, free_bytes, now } = limits;
     let FileUploadPart { path, id, offset, part: ObjectPart { size, body } } = push;
     let minion_dir = root.join(check_name(minion.as_str().as_bytes()).map_err(io::Error::other)?);
     let names = split_path(path).map_err(io::Error::other)?;
+
+    // Reject an empty path, and a part that extends beyond the declared size of the file.
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
         return Err(io::Error::other(format!(
             "{path:?} names no file, or the part lies behind its end"
@@ -75,7 +78,9 @@ pub(super) fn store(
         return Ok(if received_bytes < *size { received_bytes } else { 0 });
     }
 
-    // Check the quota and the free space. If either is exceeded, delete the partial file.
+    // Check the quota and the free space. If either is exceeded, delete the partial file. Each path
+    // component is charged a minimum size, so that the quota also limits the number of directory
+    // entries.
     let entry_bytes_min = quota.div_ceil(ENTRIES_MAX);
     let needed = size.saturating_add(entry_bytes_min * names.len() as u64);
     let refuse = |cause: String| {
@@ -92,7 +97,7 @@ pub(super) fn store(
         ));
     }
 
-    if (size - offset).saturating_add(HEADROOM_BYTES) > room_bytes {
+    if (size - offset).saturating_add(HEADROOM_BYTES) > free_bytes {
         return refuse(format!(
             "{size} more bytes would leave the master less than 1 GiB above its disk's reserve: \
              clear minions/ there, or make room"
@@ -180,12 +185,18 @@ fn quota_usage(dir: &Path, replaced: [&Path; 2], entry_bytes_min: u64) -> io::Re
 mod tests {
     use super::*;
 
+    /// Checks that `store`, which saves a part of a file that a minion uploads, enforces the
+    /// free-space headroom and the minion's quota. An unfinished upload counts against the quota
+    /// until it is abandoned. `store` returns the bytes received so far.
     #[test]
     fn uploads_respect_disk_space_and_quota_and_only_abandoned_parts_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let minion = MinionId::new("web").unwrap();
         let now = dir.path().metadata().unwrap().modified().unwrap();
         let ample = UploadLimits { quota: 1000, free_bytes: u64::MAX, now };
+
+        // Sends 200 bytes of a 900-byte file. The one-letter path doubles as the hex digit of a
+        // fake id.
         let send = |path: &str, offset, limits| {
             let id = path.repeat(40).parse().unwrap();
             let part = ObjectPart { size: 900, body: vec![0; 200] };

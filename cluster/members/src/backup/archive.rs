@@ -46,13 +46,13 @@ pub struct ArchiveSummary {
     pub incomplete_environments: u64,
 }
 
-/// Writes the current replicated state and the usable file revisions as an archive, and passes it
-/// to `sink` one section at a time.
+/// Writes the current replicated state and the usable revisions of files and pillar as a backup
+/// archive, and passes it to `sink` one section at a time. `credentials` sign the archive.
 ///
 /// Blocks until the archive is complete. The master continues to apply log entries meanwhile.
 ///
 /// Fails with `ReceiverGone` if `sink` returns `Break`, with `NotBootstrapped` if this master has
-/// no state yet, and otherwise if the tables or a repository cannot be read.
+/// no replicated state yet, and otherwise if the tables or a repository cannot be read.
 pub fn write(
     files: &Files,
     credentials: &Credentials,
@@ -91,6 +91,7 @@ pub fn write(
         return Err(ArchiveWriteError::ReceiverGone);
     }
 
+    // The writer collects rows, and returns a section whenever one is full.
     let mut write_row =
         |table: &'static str, key: &[u8], value: &[u8]| match writer.add_row(table, key, value) {
             Some(section) => emit(section),
@@ -101,7 +102,7 @@ pub fn write(
 
     // Append the usable revisions of each tree, and count the environments whose current revision
     // is missing.
-    let mut environments_lacking = 0;
+    let mut incomplete_environments = 0;
     for tree in TreeKind::ALL {
         let usable = export.usable_revisions(tree);
         let commits = revisions.select(tree, &usable)?;
@@ -113,8 +114,8 @@ pub fn write(
                     environment = %record.name,
                     "this archive lacks a current revision that is lost or corrupt"
                 );
-                environments_lacking += 1;
-                counts.insert("environments_lacking".into(), environments_lacking);
+                incomplete_environments += 1;
+                counts.insert("environments_lacking".into(), incomplete_environments);
             }
         }
 
@@ -133,12 +134,7 @@ pub fn write(
         return Err(ArchiveWriteError::ReceiverGone);
     }
 
-    Ok(ArchiveSummary {
-        revision: head.revision,
-        time: head.time,
-        bytes,
-        incomplete_environments: environments_lacking,
-    })
+    Ok(ArchiveSummary { revision: head.revision, time: head.time, bytes, incomplete_environments })
 }
 
 fn member(record: &MasterRecord) -> ArchiveMember {

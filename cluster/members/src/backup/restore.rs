@@ -50,8 +50,10 @@ const RESTORING_FILE: &str = "restoring";
 /// The files and directories that an interrupted restore may have left, besides the credentials.
 const LEFTOVERS: [&str; 5] = [STATE, LOG, SNAPSHOTS, Repositories::DIR, "mark"];
 
-/// The amount by which a restore raises the archive's generation. Each recovery since the backup
-/// has raised the generation by one, and minions follow only a higher one.
+/// The amount by which a restore raises the cluster generation above the archive's.
+///
+/// Minions follow only a higher generation than they know, and each recovery since the backup has
+/// raised it by one, so the margin is generous.
 const GENERATIONS_SKIPPED: u64 = 1000;
 
 /// The size of the chunks in which an archive is read, in bytes.
@@ -184,6 +186,8 @@ pub struct Restored {
 }
 
 impl fmt::Display for Restored {
+    /// Writes the report that the operator sees after a backup was restored into a new cluster. A
+    /// practice cluster is one that was restored without the root key of the original CA.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |name: &str| self.archive.end.counts.get(name).copied().unwrap_or(0);
 
@@ -249,7 +253,11 @@ impl fmt::Display for Restored {
     }
 }
 
-/// Creates the data directory of a new single-master cluster from an archive.
+/// Creates the data directory of a new single-master cluster from a backup archive.
+///
+/// The root key is the private key of the cluster's CA. Without it, the new cluster is only for
+/// practice. The generation must exceed the archive's, because minions follow the cluster with the
+/// higher generation.
 ///
 /// Fails without writing anything if the directory is occupied, the archive is damaged, the root
 /// key belongs to another CA, or the generation is too low. After a failure while writing, the
@@ -325,8 +333,8 @@ pub fn restore(
     })
 }
 
-/// Assembles the definition of the restored cluster, with a new cluster id, master key and state
-/// secret.
+/// Assembles the definition of the restored cluster, with a new cluster id, a new key pair for this
+/// master, and a new key for the secrets in the replicated state.
 fn new_cluster(
     config: &Config,
     request: &RestoreRequest,
@@ -338,17 +346,17 @@ fn new_cluster(
     let cluster = ClusterId::from_bytes(draw(entropy));
     let unreadable =
         |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
-    let stored =
+    let master_list =
         tables.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
-    let stored = stored
+    let master_list = master_list
         .verify(&archive.head.ca)
         .map_err(|error| unreadable(error.to_string()))?
         .into_inner();
 
-    // Minions of the archived cluster, of its predecessors and of any requested cluster will
-    // follow.
+    // List the clusters that the new one succeeds, so that their minions follow it: the archived
+    // cluster, any requested cluster, and the archived cluster's predecessors.
     let mut succeeds = vec![archive.head.cluster];
-    for predecessor in request.succeeds.iter().chain(&stored.succeeds) {
+    for predecessor in request.succeeds.iter().chain(&master_list.succeeds) {
         if !succeeds.contains(predecessor) {
             succeeds.push(*predecessor);
         }
@@ -358,7 +366,10 @@ fn new_cluster(
     let generate_practice_key = || Share::from_seed(&Zeroizing::new(draw(entropy)));
     let authority =
         Authority::new(cluster, request.root_key.clone().unwrap_or_else(generate_practice_key));
-    let sharing = tables.ca_custody()?.map_or(1, |stored| stored.next_number());
+
+    // Each distribution of the CA's key among the masters (a sharing) has a number. Continue the
+    // archive's numbering.
+    let sharing = tables.ca_custody()?.map_or(1, |custody| custody.next_number());
     Ok(NewCluster {
         cluster,
         succeeds,
@@ -443,22 +454,25 @@ fn import(
     Ok(tables)
 }
 
-/// Reads the archive from its start, verifies it, and calls `on_row` with the table name, key and
-/// value of each row.
+/// A function that receives the table name, key and value of one row of an archive.
+type RowVisitor<'a> = dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError> + 'a;
+
+/// Reads the archive from its start, verifies it, and calls `on_row` for each row.
 fn read(
     request: &RestoreRequest,
-    on_row: &mut dyn FnMut(&str, &[u8], &[u8]) -> Result<(), StoreError>,
+    on_row: &mut RowVisitor<'_>,
 ) -> Result<VerifiedArchive, RestoreError> {
     let path = request.archive.as_path();
     let mut file = &request.file;
     let archive_error = |source| RestoreError::Archive { path: path.into(), source };
     let file_error = |source| RestoreError::File { path: path.into(), source };
 
-    let unreadable = |error: StoreError| match error {
-        StoreError::Corrupt { .. } => {
+    let unreadable = |error: StoreError| {
+        if matches!(error, StoreError::Corrupt { .. }) {
             RestoreError::Unreadable { path: path.into(), cause: error.to_string() }
+        } else {
+            RestoreError::Store(error)
         }
-        other => RestoreError::Store(other),
     };
 
     file.rewind().map_err(file_error)?;

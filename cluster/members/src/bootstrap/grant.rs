@@ -52,8 +52,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// retry with the same `request_id` returns the same token.
 ///
 /// Fails with `Invalid` if the lifetime is out of range. Fails with `Conflict` if `request_id` was
-/// used for another write, or if the state secret has changed since the first attempt. Also fails
-/// if the proposal is refused or cannot be committed.
+/// used for another write, or if the cluster's encryption key (the state secret), from which tokens
+/// are derived, has changed since the first attempt. Also fails if the proposal is refused or
+/// cannot be committed.
 pub async fn create_token(
     replica: &dyn Replica,
     actor: Option<Actor>,
@@ -84,6 +85,7 @@ pub async fn create_token(
     // If the state secret changed before a retry, the first attempt's token is no longer valid, and
     // the secret derived here was never committed.
     if replica.tables().join_token_expiry(&token::secret_hash(&secret))?.is_none() {
+        // The message means that the first attempt's token has become invalid.
         let message = "the token that this request made has ended, \
                        because the state secret was changed: draw a new one";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
@@ -177,10 +179,12 @@ fn invalid_signature_error(joiner: &Joiner, error: &SignatureError) -> ApiError 
     ApiError::new(ApiErrorCode::Denied, message)
 }
 
-/// Makes `applicant` a master, and returns its grant with the log index of the change.
+/// Admits `applicant` as a master. Returns its grant with the log index of the change. `request` is
+/// the request id that makes a retry idempotent.
 ///
-/// The applicant gets an id, certificates, an entry in the master list and the state secret.
-/// Repeated requests get the same result until that master starts serving.
+/// The applicant is added to the master list, and its grant contains its id, its certificates and
+/// the key for secrets in the replicated state. Repeated requests get the same result until that
+/// master starts serving.
 ///
 /// Fails if the state machine refuses the applicant, if no quorum commits or signs, or if the
 /// master list is full or keeps changing.
@@ -190,9 +194,11 @@ pub async fn issue(
     applicant: &Applicant<'_>,
     request: Option<RequestId>,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
-    let Applicant { joiner, authorization: authorization } = applicant;
+    let Applicant { joiner, authorization } = applicant;
     let name = joiner.name.clone();
     let public_key = joiner.public_key;
+
+    // `gone` is the former id of a master that rejoins after losing its data.
     let (command, gone) = match *authorization {
         JoinAuthorization::Token(secret_hash) => {
             (MasterCommand::Join { secret_hash, name, public_key }, None)
@@ -222,18 +228,19 @@ pub async fn issue(
     Ok(granted)
 }
 
-/// Issues certificates for `newcomer` under its assigned id `master`, adds it to the master list
-/// and returns its grant.
+/// Issues certificates for `newcomer` under its assigned id `master`, and adds it to the master
+/// list. Returns its grant (the credentials that it needs to start) with the log index of the
+/// change.
 ///
-/// `replaced` is the newcomer's old id in a rejoin. `joined` is the log index at which the new id
-/// was assigned.
+/// `replaced` is the newcomer's old id in a rejoin. `joined_at` is the log index at which the new
+/// id was assigned.
 async fn admit(
     replica: &dyn Replica,
     credentials: &Credentials,
     newcomer: &Joiner,
     replaced: Option<MasterId>,
     master: MasterId,
-    joined: LogIndex,
+    joined_at: LogIndex,
 ) -> Result<(JoinGrant, LogIndex), ApiError> {
     // Have a majority sign the master's certificate, and add the master to the list.
     let tables = replica.tables();
@@ -253,23 +260,27 @@ async fn admit(
         role: saltern_wire::master::Role::Voter,
     };
 
-    let (master_list, revision) = add_to_master_list(replica, record, replaced, joined).await?;
+    let (master_list, revision) = add_to_master_list(replica, record, replaced, joined_at).await?;
 
     // Have a majority sign the TLS certificate.
+    // `tls_certificate_pem` takes a signing callback. Here it just returns the majority's
+    // signature.
     let signature = replica.sign(&Signable::Tls(master)).await?;
     let public_key = &newcomer.public_key;
     let endpoints = &newcomer.endpoints;
-    let bearer = CertificateSubject { cluster: credentials.cluster, master, public_key, endpoints };
+    let subject =
+        CertificateSubject { cluster: credentials.cluster, master, public_key, endpoints };
     let internal_error = |error: saltern_consensus::pki::PkiError| {
         ApiError::new(ApiErrorCode::Internal, error.to_string())
     };
     let tls =
-        bearer.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(internal_error)?;
+        subject.tls_certificate_pem(&credentials.ca, &|_| signature).map_err(internal_error)?;
 
     // Signing takes time, and the joiner may have been removed meanwhile. In that case it must not
     // get the state secret that was introduced after its removal.
     let secret = state_secret(replica, credentials)?;
-    if signed_master_list(replica)?.1.master(master).is_none() {
+    let (_, current_list) = signed_master_list(replica)?;
+    if current_list.master(master).is_none() {
         let message =
             format!("the master {master} left the master list meanwhile: join again with a token");
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
@@ -294,15 +305,15 @@ async fn admit(
 /// Fails with `Conflict` if the joiner's feature level is below the cluster's. Such a master would
 /// stop at the first log entry that it does not understand.
 fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError> {
-    let needs = replica.tables().level();
+    let cluster_level = replica.tables().level();
     let level = joiner.level;
-    if level >= needs {
+    if level >= cluster_level {
         return Ok(());
     }
 
     let message = format!(
         "{} cannot join: its version of Saltern knows feature level {level}, \
-         this cluster stands at {needs}; install the version of the other masters there and join \
+         this cluster stands at {cluster_level}; install the version of the other masters there and join \
          again",
         joiner.name
     );
@@ -346,7 +357,8 @@ async fn require_token(
 }
 
 /// Adds `record` to the master list, replacing the master `replaced` if given. Returns the signed
-/// list that contains it, and a log index of at least `joined`.
+/// list that contains it, and a log index that covers both this change and `joined_at`, the index
+/// at which the master's id was assigned.
 ///
 /// If the master is already listed as joining, only its addresses and location are updated. Retries
 /// when the list changes concurrently.
@@ -354,7 +366,7 @@ async fn add_to_master_list(
     replica: &dyn Replica,
     mut record: MasterRecord,
     replaced: Option<MasterId>,
-    joined: LogIndex,
+    joined_at: LogIndex,
 ) -> Result<(Signed<MasterList>, LogIndex), ApiError> {
     for _ in 0..MASTER_LIST_ATTEMPTS {
         // Finish any change of the list that is already planned.
@@ -362,6 +374,7 @@ async fn add_to_master_list(
 
         let (current, mut next) = signed_master_list(replica)?;
         if let Some(listed) = next.masters.iter_mut().find(|listed| listed.id == record.id) {
+            // A join must not alter a master that already serves, or one that has another key.
             if listed.state != MasterState::Joining || listed.public_key != record.public_key {
                 let message = format!(
                     "the master {} ({}) serves: a join changes nothing about it",
@@ -371,7 +384,7 @@ async fn add_to_master_list(
             }
 
             if listed.endpoints == record.endpoints {
-                return Ok((current, joined.max(replica.revision())));
+                return Ok((current, joined_at.max(replica.revision())));
             }
 
             // The joiner is retrying with new addresses. Keep the state, weight and role that
@@ -407,6 +420,8 @@ async fn add_to_master_list(
         }
 
         next.version += 1;
+
+        // The two `None`s are the actor and the request id.
         match change_master_list(replica, None, &next, None).await {
             // The next iteration finds the record in the signed list and returns.
             Ok(()) => {}
@@ -460,8 +475,8 @@ fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, Mast
     let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
     let malformed =
         |error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"));
-    let read = signed.decode_unverified().map_err(malformed)?;
-    Ok((signed, read))
+    let decoded = signed.decode_unverified().map_err(malformed)?;
+    Ok((signed, decoded))
 }
 
 /// Returns the current master list.
@@ -469,7 +484,8 @@ fn master_list(replica: &dyn Replica) -> Result<MasterList, ApiError> {
     signed_master_list(replica).map(|(_, master_list)| master_list)
 }
 
-/// Returns the current state secret. Fails with `Busy` if this master has not received it yet.
+/// Returns the current state secret, the key that encrypts secrets in the replicated state. Fails
+/// with `Busy` if this master has not received it yet.
 fn state_secret(
     replica: &dyn Replica,
     credentials: &Credentials,

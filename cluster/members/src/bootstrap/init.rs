@@ -62,8 +62,10 @@ impl fmt::Display for Bootstrapped {
 }
 
 /// Generates a new cluster's secrets and writes the first master's data directory, including the
-/// proposal that the first `run` appends to the log. The caller must already have stored `root_key`
-/// safely.
+/// proposal that the first `run` appends to the log.
+///
+/// `root_key` is the private key of the cluster's CA, which the caller must already have stored
+/// safely. The state secret is the key that encrypts secrets in the replicated state.
 ///
 /// Fails if the data directory is not empty or cannot be written, or if a certificate cannot be
 /// created.
@@ -130,6 +132,7 @@ pub fn init(
         actor: None,
     };
 
+    // As the only master, this one holds the CA's whole key as its share.
     let credentials = Credentials {
         cluster,
         master: FIRST_MASTER,

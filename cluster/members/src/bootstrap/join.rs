@@ -144,6 +144,8 @@ pub async fn join(
             }
         };
 
+        // The grant holds this master's id and certificates. Verify it, and write the data
+        // directory.
         let unusable = |cause: String| JoinError::Grant { address: address.clone(), cause };
         let credentials = credentials_from_grant(config, identity, grant, token.ca_fingerprint)
             .map_err(unusable)?;
@@ -175,11 +177,12 @@ pub fn joiner(config: &Config, identity: &Identity, level: u32) -> Joiner {
     }
 }
 
-/// Verifies a `grant` against the `pinned` CA fingerprint, and converts it into this master's
-/// credentials.
+/// Verifies a `grant`, the cluster's response to a join request, against the `pinned` CA
+/// fingerprint, and converts it into this master's credentials. The new master has no share of the
+/// CA's key yet.
 ///
-/// Fails with a message if the CA differs, the cluster's feature level is too new for this build,
-/// or the grant is malformed or inconsistent.
+/// Fails with a message if the CA differs, the cluster's feature level (the version of the features
+/// that it uses) is too new for this build, or the grant is malformed or inconsistent.
 pub fn credentials_from_grant(
     config: &Config,
     identity: Identity,
@@ -244,7 +247,8 @@ enum JoinAttemptError {
     Refused(ApiError),
 }
 
-/// Sends the join request to the master at `address` over TLS, and returns its grant.
+/// Sends the join request to the master at `address` over TLS, and returns the credentials that it
+/// grants.
 async fn request_grant(
     address: &Address,
     client: Arc<rustls::ClientConfig>,

@@ -151,6 +151,8 @@ pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizi
 pub fn require_vacant(disk: &dyn Disk, dir: &Path) -> Result<(), BootstrapError> {
     let occupied = |found: String| Err(BootstrapError::Occupied { dir: dir.into(), found });
     let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };
+
+    // `MASTER_FILE` is written last, so it marks a complete data directory.
     if disk.list(dir).map_err(unusable)?.iter().any(|name| name == MASTER_FILE) {
         return occupied(MASTER_FILE.into());
     }
@@ -194,7 +196,8 @@ pub(crate) fn prepare(
     let api_token_file = config.api_token_file.as_path();
     let existed = dir.exists();
 
-    // Track the written files, so that they can be removed if a later step fails.
+    // Track the written files, so that they can be removed if a later step fails. The closure makes
+    // `?` end up at that cleanup.
     let mut written: Vec<PathBuf> = Vec::new();
     let outcome = (|| {
         let unusable = |source| BootstrapError::Directory { dir: dir.into(), source };

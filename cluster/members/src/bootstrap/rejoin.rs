@@ -179,11 +179,12 @@ impl fmt::Display for Rejoined {
     }
 }
 
-/// Brings a quarantined master back into its cluster under a new id, and moves its old data aside.
-/// With `force`, the master need not be quarantined.
+/// Brings a master that was quarantined for damaged data back into its cluster under a new id, and
+/// moves its old data aside. With `force`, the master need not be quarantined.
 ///
-/// Fails with `NotQuarantined` if it is not and `force` is unset. Also fails if no peer grants the
-/// request, or if files cannot be read or moved. It is safe to call again after a failure.
+/// Fails with `NotQuarantined` if the master is not quarantined and `force` is false. Also fails if
+/// no peer grants the request, or if files cannot be read or moved. It is safe to call again after
+/// a failure.
 pub async fn rejoin(
     config: &Config,
     force: bool,
@@ -251,8 +252,10 @@ fn file_name_of(time: LogicalTime) -> String {
         .collect()
 }
 
-/// Requests a grant from all peers, and stores the resulting credentials in `staging_dir`. Returns
-/// them with the name and address of the granting peer.
+/// Obtains new credentials for a master that rejoins its cluster under a new id. Asks all peers for
+/// a grant (the new id and certificates), and stores the resulting credentials in `staging_dir`.
+///
+/// Returns them with the name and address of the granting peer.
 async fn obtain_credentials(
     config: &Config,
     staging_dir: &Path,
@@ -329,6 +332,7 @@ async fn request_grant_from_peers(
         match answer {
             Ok(Response::Rejoined(Ok(Granted(grant)))) => return Ok((*grant, master)),
             Ok(Response::Rejoined(Err(failure))) => {
+                // All temporary errors share the exit code of `NoQuorum`.
                 let is_temporary = |failure: &ApiError| {
                     failure.code.exit_code() == ApiErrorCode::NoQuorum.exit_code()
                 };
@@ -370,10 +374,10 @@ fn install_credentials(
     let original = dir.join(MASTER_FILE);
     let copy = quarantine_dir.join(MASTER_FILE);
     if !copy.exists()
-        && let Some(public) =
+        && let Some(content) =
             disk.read(&original, PUBLIC_BYTES_MAX).map_err(file_error(&original))?
     {
-        disk.replace(&copy, &public).map_err(file_error(&copy))?;
+        disk.replace(&copy, &content).map_err(file_error(&copy))?;
     }
 
     fresh.store(disk, dir)?;

@@ -25,12 +25,14 @@ const FAULTS_MAX: usize = 16;
 /// The maximum length of a drill's title, in bytes.
 const TITLE_BYTES_MAX: usize = 256;
 
-/// The time after a drill's lease has expired before this master undoes the drill's cluster-wide
-/// changes. A master that was frozen finds the lease expired as soon as it resumes, although the
-/// coordinator's next renewal arrives a second later.
+/// The time after the lease of a fault-injection drill has expired before this master undoes the
+/// drill's cluster-wide changes, such as a drained master.
+///
+/// The delay is needed because a master that was frozen finds the lease expired as soon as it
+/// resumes, although the client that runs the drill renews it a second later.
 const GRACE_PERIOD: Duration = Duration::from_secs(8);
 
-/// The reason why a master rejects a request of a drill.
+/// The reason why a master rejects a request of a fault-injection drill.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
     /// Another drill holds the lease on this master.
@@ -67,7 +69,8 @@ pub enum LeaseError {
     TooManyFaults,
 }
 
-/// A drill's exclusive, time-limited right to inject faults into this master.
+/// The exclusive, time-limited right of one drill (an operator's fault-injection exercise) to
+/// inject faults into this master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     /// The drill's id.
@@ -107,14 +110,15 @@ pub struct FaultEffects {
     pub links: BTreeMap<MasterId, LinkFault>,
     /// Whether minions are cut off.
     pub cuts_minions: bool,
-    /// The free space to report while a drill simulates a full disk, in 16ths of the reserve;
-    /// `None` for the real value.
+    /// The free disk space to report while a full disk is simulated, in 16ths of the space that the
+    /// master tries to keep free. `None` means that the real value is reported.
     pub free_space_sixteenths: Option<u64>,
     /// The offset that is added to the wall clock, in microseconds.
     pub clock_offset_us: i64,
 }
 
-/// The cluster-wide changes left by a drill that no longer holds the lease on this master.
+/// The cluster-wide changes, such as a drained master, that a fault-injection drill has not undone
+/// before its lease on this master ended.
 #[derive(Debug)]
 struct AbandonedUndos {
     drill: String,
@@ -132,7 +136,7 @@ pub struct ActiveFaults {
     /// The cluster-wide changes that the drill which holds the lease still has to undo.
     undo_list: UndoList,
     abandoned: Vec<AbandonedUndos>,
-    /// The number of times that faults ended by a timeout, without a request from the coordinator.
+    /// The number of times that injected faults ended by a timeout instead of an explicit revert.
     automatic_reverts: u64,
 }
 
@@ -142,7 +146,9 @@ impl ActiveFaults {
         self.lease.is_none()
     }
 
-    /// Grants or extends the lease of `drill`, until `lease_ms` milliseconds after `now`.
+    /// Grants or extends the lease of `drill`, until `lease_ms` milliseconds after `now`. A drill
+    /// is a fault-injection exercise, and only the one that holds the lease may inject faults into
+    /// this master.
     ///
     /// Fails with `Taken` if another drill holds the lease. Fails with `OutOfRange` if `lease_ms`,
     /// or the length of the id or title, is outside its limits.
@@ -184,10 +190,12 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// Extends the lease of `drill`, and records the cluster-wide changes that its coordinator
-    /// still has to undo. An `undo_list` with an older version than the recorded one is ignored.
+    /// Extends the lease of the fault-injection drill with the id `drill`, and records `undo_list`,
+    /// the cluster-wide changes that the drill still has to undo. A list with an older version than
+    /// the recorded one is ignored.
     ///
-    /// Fails like [`Self::begin`], and with `OutOfRange` if `undo_list` is too long.
+    /// Fails with `Taken` if another drill holds the lease. Fails with `OutOfRange` if `lease_ms`,
+    /// or the length of the id, title or list, is outside its limits.
     pub fn renew(
         &mut self,
         drill: &str,
@@ -216,11 +224,13 @@ impl ActiveFaults {
         Ok(())
     }
 
-    /// Injects `fault` for `duration_ms` milliseconds. `peers` are the ids of the masters that the
-    /// fault names. A fault that takes the process down is only validated here, not recorded.
+    /// Injects `fault` for `duration_ms` milliseconds on behalf of `drill`, a fault-injection
+    /// exercise. `peers` are the ids of the masters that the fault names. A fault that takes the
+    /// process down is only validated here, not recorded.
     ///
-    /// Fails with `NoLease` if `drill` does not hold the lease, with `OutOfRange` if a duration is
-    /// outside its limits, and with `TooManyFaults` if no further fault fits.
+    /// Fails with `NoLease` if `drill` does not hold the lease (the exclusive right to inject
+    /// faults), with `OutOfRange` if a duration is outside its limits, and with `TooManyFaults` if
+    /// no further fault fits.
     pub fn inject(
         &mut self,
         drill: &str,
@@ -297,8 +307,8 @@ impl ActiveFaults {
         due.map(|abandoned| (abandoned.drill, abandoned.undo_list.undos)).collect()
     }
 
-    /// Returns all cluster-wide changes that this master would have to undo if no coordinator ever
-    /// contacted it again.
+    /// Returns all cluster-wide changes of drills that this master would have to undo if the
+    /// clients that run those drills never contacted it again.
     pub fn pending_undos(&self) -> Vec<UndoStep> {
         let abandoned = self.abandoned.iter().flat_map(|abandoned| &abandoned.undo_list.undos);
         self.undo_list.undos.iter().chain(abandoned).cloned().collect()
@@ -315,7 +325,7 @@ impl ActiveFaults {
             self.injected.clear();
         }
 
-        self.injected.retain(|suffered| suffered.until > now);
+        self.injected.retain(|fault| fault.until > now);
         let ended = self.injected.len() < before;
         self.automatic_reverts += u64::from(ended);
         ended
@@ -342,7 +352,7 @@ impl ActiveFaults {
         &self.injected
     }
 
-    /// Returns how many times faults ended by a timeout, without a request from the coordinator.
+    /// Returns how many times injected faults ended by a timeout instead of an explicit revert.
     pub fn automatic_reverts(&self) -> u64 {
         self.automatic_reverts
     }
@@ -353,6 +363,8 @@ impl ActiveFaults {
         let mut effects = FaultEffects::default();
         for InjectedFault { fault, peers, .. } in &self.injected {
             match fault {
+                // A cut blocks the links to `peers`. If `minions` is set, it also cuts off the
+                // minions.
                 Fault::Cut { direction, minions, .. } => {
                     for peer in peers {
                         let link = effects.links.entry(*peer).or_default();
@@ -370,6 +382,8 @@ impl ActiveFaults {
                     }
                 }
                 Fault::Disk { level } => {
+                    // Simulate free space in 16ths of the reserve that the master tries to keep
+                    // free.
                     let sixteenths = match level {
                         DiskLevel::Low => 12,
                         DiskLevel::Critical => 6,
@@ -384,6 +398,8 @@ impl ActiveFaults {
                     effects.clock_offset_us =
                         effects.clock_offset_us.saturating_add(offset_ms.saturating_mul(1_000));
                 }
+
+                // These faults act on the whole process, and have no simulated effect.
                 Fault::Crash { .. } | Fault::Freeze { .. } | Fault::Restart {} => {}
             }
         }
@@ -425,8 +441,8 @@ mod tests {
         Fault::Cut { peers: ["m2".to_owned()].into(), direction, minions: true }
     }
 
-    /// Returns a state in which drill `d1` holds the lease until second 10, and has cut the links
-    /// to master 2 and to the minions until second 61.
+    /// Returns active faults in which the drill `d1` holds the lease until second 10, and has cut
+    /// the links to master 2 and to the minions until second 61.
     fn with_active_cut() -> ActiveFaults {
         let mut active_faults = ActiveFaults::default();
         active_faults.begin("d1", "a cut", 10_000, SECS(0)).expect("no other drill");
@@ -448,9 +464,9 @@ mod tests {
         );
 
         // The lease holder can renew, and another drill cannot end its faults.
-        active_faults.begin("d1", "a cut", 10_000, SECS(4)).expect("the same one renews");
+        active_faults.begin("d1", "a cut", 10_000, SECS(4)).expect("the lease holder renews");
         active_faults.end("d2", SECS(5));
-        assert_eq!(active_faults.injected().len(), 1, "a stranger ends nothing");
+        assert_eq!(active_faults.injected().len(), 1, "another drill cannot end the fault");
 
         // Once the holder ends its drill, the master is free for the next one.
         active_faults.end("d1", SECS(5));
@@ -473,7 +489,7 @@ mod tests {
         assert_eq!(active_faults.revert("d1", SECS(11)), Err(LeaseError::NoLease("d1".into())));
     }
 
-    /// Returns an undo list that undrains each of `masters`.
+    /// Returns a list of undo steps that puts each of the drained `masters` back into service.
     fn undrain_list(version: u64, masters: &[&str]) -> UndoList {
         UndoList {
             version,
@@ -489,20 +505,20 @@ mod tests {
         let mut active_faults = with_active_cut();
         active_faults
             .renew("d1", "a cut", 10_000, undrain_list(1, &["m2"]), SECS(4))
-            .expect("the same one renews");
+            .expect("the lease holder renews");
 
         // A renewal with an older undo list extends the lease to second 15, but does not replace
         // the list.
         active_faults
             .renew("d1", "a cut", 10_000, undrain_list(0, &[]), SECS(5))
-            .expect("a word that was overtaken");
+            .expect("an outdated renewal is accepted");
         assert_eq!(active_faults.pending_undos(), undrain_list(1, &["m2"]).undos);
 
         // The undos become due only a grace period after the lease has expired.
-        assert!(active_faults.take_due_undos(SECS(14)).is_empty(), "it is still expected");
+        assert!(active_faults.take_due_undos(SECS(14)).is_empty(), "the lease has not expired yet");
         assert!(
             active_faults.take_due_undos(SECS(15)).is_empty(),
-            "the lease is over: it may have been this master that slept"
+            "the lease has expired, but the grace period has not"
         );
         assert_eq!(
             active_faults.take_due_undos(SECS(15) + GRACE_PERIOD),
@@ -511,30 +527,37 @@ mod tests {
         assert!(
             active_faults.take_due_undos(SECS(99)).is_empty()
                 && active_faults.pending_undos().is_empty(),
-            "once"
+            "undos are returned only once"
         );
     }
 
+    /// Checks that a drill's undo steps do not run if its coordinator returns soon after the lease
+    /// has expired.
+    ///
+    /// A drill is a fault-injection exercise, and its coordinator is the client that runs it. With
+    /// each renewal of its 10 s lease, the coordinator sends the steps that the master must run if
+    /// the coordinator disappears. `undrain_list(version, masters)` builds such a list, and
+    /// `SECS(n)` is the current time.
     #[test]
     fn a_coordinator_that_renews_an_expired_lease_takes_its_undos_back() {
         let mut active_faults = with_active_cut();
         active_faults
             .renew("d1", "a cut", 10_000, undrain_list(2, &["m2", "m3"]), SECS(4))
-            .expect("the same one renews");
-        assert!(active_faults.expire(SECS(40)), "this master slept");
+            .expect("the lease holder renews");
+        assert!(active_faults.expire(SECS(40)), "the lease has expired");
 
         // The coordinator returns within the grace period, so nothing becomes due.
         active_faults
             .renew("d1", "a cut", 10_000, undrain_list(1, &[]), SECS(41))
-            .expect("an old word");
+            .expect("an outdated renewal is accepted");
         assert_eq!(
             active_faults.pending_undos(),
             undrain_list(2, &["m2", "m3"]).undos,
-            "the newest one counts"
+            "the newest undo list is retained"
         );
         active_faults
             .renew("d1", "a cut", 10_000, undrain_list(3, &["m3"]), SECS(42))
-            .expect("one is undone");
+            .expect("a shorter undo list is accepted");
         assert!(active_faults.take_due_undos(SECS(50)).is_empty());
 
         // Ending the drill makes its remaining undos due at once.
@@ -542,16 +565,16 @@ mod tests {
         assert_eq!(
             active_faults.take_due_undos(SECS(51)),
             vec![("d1".to_owned(), undrain_list(3, &["m3"]).undos)],
-            "what it could not undo"
+            "the remaining undo is due"
         );
 
         // The next drill inherits none of them.
         active_faults.begin("d2", "another", 10_000, SECS(52)).expect("free");
         active_faults
             .renew("d2", "another", 10_000, undrain_list(1, &[]), SECS(53))
-            .expect("its own");
+            .expect("the lease holder renews");
         active_faults.end("d2", SECS(54));
-        assert!(active_faults.take_due_undos(SECS(99)).is_empty(), "it owes nothing");
+        assert!(active_faults.take_due_undos(SECS(99)).is_empty(), "no undos are left");
     }
 
     #[test]
@@ -567,6 +590,9 @@ mod tests {
         active_faults.revert("d1", SECS(62)).expect("harmless to repeat");
     }
 
+    /// Checks how `effects` combines the faults of a drill (a fault-injection exercise). The set-up
+    /// gives the drill "d1" the lease, and cuts the link to master 2. The last two arguments of
+    /// `inject` are the duration in milliseconds and the current time.
     #[test]
     fn faults_add_up() {
         let mut active_faults = with_active_cut();
@@ -587,13 +613,15 @@ mod tests {
             LinkFault { blocks_outgoing: true, blocks_incoming: true, delay: Duration::ZERO }
         );
         assert_eq!(effects.links[&MasterId(3)].delay, Duration::from_millis(80));
+
+        // `DiskLevel::Full` leaves three sixteenths of the disk reserve free.
         assert_eq!(
             (effects.free_space_sixteenths, effects.clock_offset_us),
             (Some(3), -3_600_000_000)
         );
 
         // Reverting clears everything. A one-way cut then blocks only that direction.
-        active_faults.revert("d1", SECS(3)).expect("all of it");
+        active_faults.revert("d1", SECS(3)).expect("all faults are reverted");
         assert_eq!(active_faults.effects(), FaultEffects::default());
         active_faults
             .inject("d1", cut(Direction::Out), vec![MasterId(2)], 60_000, SECS(3))

@@ -46,12 +46,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The interval between checks for expired faults. A dead coordinator is noticed at most this long
-/// after its lease has expired.
+/// The interval between checks for expired faults during a drill (an operator's fault-injection
+/// exercise). If the client that runs the drill dies, its faults end at most this long after its
+/// lease has expired.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Derives a request id from `parts`, which identify one write of a drill. Every master derives the
-/// same id, so the write is applied only once, whichever masters propose it.
+/// Derives a request id from `parts`, which identify one write of a fault-injection drill. Every
+/// master derives the same id, so the write is applied only once, whichever masters propose it.
 pub fn shared_request_id(parts: &[&str]) -> RequestId {
     let mut hasher = blake3::Hasher::new_derive_key("saltern 2026 drill write");
     for part in parts {
@@ -62,7 +63,8 @@ pub fn shared_request_id(parts: &[&str]) -> RequestId {
     RequestId::from_bytes(bytes)
 }
 
-/// A handle to the faults that a drill has injected into this master. It is cheap to clone.
+/// A handle to the faults that an operator's fault-injection drill has injected into this master.
+/// It is cheap to clone.
 #[derive(Clone)]
 pub struct Drill(Arc<Inner>);
 
@@ -110,7 +112,7 @@ impl Drill {
         Arc::clone(&self.0.clock)
     }
 
-    /// Returns the handle through which a drill simulates low free disk space.
+    /// Returns the handle through which a fault-injection drill simulates low free disk space.
     pub fn quota(&self) -> Quota {
         self.0.disk_quota.clone()
     }
@@ -149,7 +151,8 @@ impl Drill {
         self.0.restart_requested.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether a drill has requested that the process restart after its graceful shutdown.
+    /// Returns whether a fault-injection drill has requested that the process restart after its
+    /// graceful shutdown.
     pub fn is_restart_requested(&self) -> bool {
         self.0.restart_requested.load(Ordering::Relaxed)
     }

@@ -56,8 +56,8 @@ pub fn exec_again(down: Option<Duration>) -> io::Error {
     exec_unless_stopping(&mut command)
 }
 
-/// Returns a command that runs this program with its current arguments and environment. The two
-/// variables through which a master process informs its successor are removed.
+/// Returns a command that runs this program with its current arguments and environment, except for
+/// [`DOWN_VARIABLE`] and [`DISK_FULL_VARIABLE`], which apply to one restart only.
 pub fn same_program() -> Command {
     let mut arguments = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
@@ -68,8 +68,9 @@ pub fn same_program() -> Command {
     command
 }
 
-/// Sleeps for the downtime of a simulated crash, if this process replaced a master that a drill
-/// crashed. Keeps systemd's watchdog satisfied meanwhile. Otherwise returns immediately.
+/// Sleeps for the downtime of a simulated crash, if this process replaced a master that a
+/// fault-injection drill crashed. Keeps systemd's watchdog satisfied meanwhile. Otherwise returns
+/// immediately.
 pub async fn wait_out_simulated_crash() {
     let Some(down_ms) = std::env::var(DOWN_VARIABLE).ok().and_then(|text| text.parse::<u64>().ok())
     else {
@@ -99,6 +100,8 @@ pub async fn wait_out_simulated_crash() {
 /// Fails, without freezing, if the helper process that sends `SIGCONT` does not start or the signal
 /// cannot be sent. Also fails if waiting for the helper's exit fails afterwards.
 pub async fn freeze(duration: Duration) -> io::Result<()> {
+    // Start this same executable as a helper (`thaw PID MILLISECONDS`), which sends `SIGCONT` after
+    // that time.
     let own_pid = getpid();
     let mut child = tokio::process::Command::new("/proc/self/exe")
         .arg("thaw")
@@ -129,8 +132,8 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
 
     let watchdog_timeout = sd_notify::watchdog_enabled();
 
-    // Extend the watchdog's timeout by the freeze, so that it effectively starts when the process
-    // resumes.
+    // Extend the timeout of systemd's watchdog by the freeze, so that it effectively starts when
+    // the process resumes. `kill_process` returns only after the freeze.
     set_watchdog_timeout(watchdog_timeout.map(|watchdog_timeout| watchdog_timeout + duration));
     let frozen = kill_process(own_pid, Signal::STOP);
     set_watchdog_timeout(watchdog_timeout);

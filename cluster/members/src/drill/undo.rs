@@ -1,5 +1,6 @@
-//! Cleans up after a drill whose coordinator is gone and has left a cluster-wide change behind: a
-//! key still rejected, a master still drained. Every master that took part undoes it.
+//! Cleans up after a fault-injection drill whose coordinator (the client that runs it) is gone and
+//! has left a cluster-wide change behind, such as a rejected minion key or a drained master. Every
+//! master that took part undoes it.
 //!
 //! A change is undone only if it is still in effect, and only for the exact key or master that the
 //! drill named. All masters derive the same request id for an attempt, so their attempts take
@@ -27,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for each consensus operation in an attempt to undo a change.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The parts of a master that undoing a drill acts on.
+/// The parts of a master that are needed to undo the cluster-wide changes of a fault-injection
+/// drill.
 pub struct Cleanup {
     /// The replicated state.
     pub consensus: Consensus,
@@ -37,15 +39,17 @@ pub struct Cleanup {
     pub files: Files,
 }
 
-/// A cluster-wide change that a drill abandoned and that this master still has to undo.
+/// A cluster-wide change, such as a drained master, that a fault-injection drill left behind and
+/// that this master still has to undo.
 struct PendingUndo {
     drill: String,
     undo: UndoStep,
     attempts: u32,
 }
 
-/// Undoes the cluster-wide changes of drills whose coordinator is gone, until `stop` is cancelled.
-/// Makes one attempt per interval, and retries failed attempts indefinitely.
+/// Undoes the cluster-wide changes that fault-injection drills left behind when the client that ran
+/// them disappeared. Makes one attempt per [`POLL_INTERVAL`], retries failed attempts indefinitely,
+/// and runs until `stop` is cancelled.
 pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: CancellationToken) {
     let mut queue: VecDeque<PendingUndo> = VecDeque::new();
     loop {
@@ -54,6 +58,7 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
             () = stop.cancelled() => return,
         }
 
+        // Queue the undo steps that have become due. Inside the loop, `drill` is the id of a drill.
         for (drill, undos) in drill.with_faults(super::active_faults::ActiveFaults::take_due_undos)
         {
             tracing::warn!(
@@ -85,12 +90,13 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
 }
 
 impl Cleanup {
-    /// Makes one attempt to undo a change. Succeeds without a write if the change is no longer in
-    /// effect.
+    /// Makes one attempt to undo a change that a drill (a fault-injection exercise) left behind.
+    /// Succeeds without a write if the change is no longer in effect.
     async fn undo(&self, pending: &PendingUndo) -> Result<(), String> {
         let actor =
             Actor { name: format!("drill {}", pending.drill), role: Role::Admin, token: None };
         match &pending.undo {
+            // The drill drained this master. Let it take minions again.
             UndoStep::Undrain { master } => {
                 let consensus = &self.consensus;
                 let presence = &self.presence;
@@ -111,6 +117,8 @@ impl Cleanup {
                     .map(drop)
                     .map_err(|failure| failure.message)
             }
+
+            // The drill rejected this minion's key. Accept it again, unless it has changed since.
             UndoStep::Accept { minion, fingerprint } => {
                 // Catch up with the log first, in case another master changed the key a moment ago.
                 self.consensus.confirm(ATTEMPT_TIMEOUT).await.map_err(|error| error.to_string())?;

@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The maximum number of frames that are buffered while a drill cuts the minions off. This covers
-/// several minutes of keepalives, or a burst of jobs.
+/// The maximum number of published messages that are buffered while an injected fault cuts the
+/// minions off. This covers several minutes of keepalives, or a burst of jobs.
 const FRAMES_HELD_MAX: usize = 1024;
 
-/// A clock whose wall time a drill can shift. Its monotonic time is not affected.
+/// A clock whose wall time a fault-injection drill can shift. Its monotonic time is not affected.
 pub struct DrillClock {
     inner: Arc<dyn Clock>,
     drill: Drill,
@@ -45,7 +45,8 @@ impl Clock for DrillClock {
     }
 }
 
-/// A transport to minions whose accepted connections and fan-out a drill can cut.
+/// A transport to minions on which a fault-injection drill can block both the accepted connections
+/// and the fan-out (the broadcast of jobs).
 pub struct DrillTransport {
     inner: Arc<dyn Transport>,
     drill: Drill,
@@ -87,7 +88,7 @@ impl Transport for DrillTransport {
     }
 }
 
-/// A listener whose accepted minion connections a drill can cut.
+/// A listener whose accepted minion connections a fault-injection drill can cut.
 struct DrillListener {
     inner: Box<dyn Listener>,
     drill: Drill,
@@ -146,15 +147,16 @@ impl LinkSender for MinionLinkSender {
     }
 }
 
-/// The frames that are buffered while a drill cuts the minions off, and the capabilities of the
-/// subscribers that wait for them.
+/// The published messages that are buffered while an injected fault cuts the minions off, and the
+/// capabilities (access tokens) of the subscribers that wait for them.
 #[derive(Default)]
 struct FanoutBuffer {
     frames: VecDeque<Bytes>,
     admitted: BTreeSet<Capability>,
 }
 
-/// A fan-out that buffers its frames while a drill cuts the minions off.
+/// A fan-out (the broadcast channel to minions) that buffers its messages while an injected fault
+/// cuts the minions off.
 struct DrillFanout {
     inner: Arc<dyn Fanout>,
     drill: Drill,

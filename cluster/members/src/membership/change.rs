@@ -266,6 +266,7 @@ impl MemberAdmin<'_> {
             Some((member.id, entries_behind))
         };
 
+        // Count the minions attached to each master, where that is known.
         let minions = master_list
             .masters
             .iter()
@@ -343,8 +344,8 @@ impl MemberAdmin<'_> {
         }
     }
 
-    /// Describes the part of the planned change that has not taken effect yet. Returns `None` if
-    /// the change is complete.
+    /// Describes the part of the planned membership change that has not taken effect yet. Returns
+    /// `None` if the change is complete.
     fn pending_step(&self, plan: &MembershipPlan, master_list: &MasterList) -> Option<String> {
         let view = &plan.view;
         let group = self.consensus.group().leader_state();
@@ -354,6 +355,8 @@ impl MemberAdmin<'_> {
         let is_voter = group.voters.contains(&id);
         let role = master_list.master(id).map(|record| record.role);
         match view.change {
+            // A change is complete when both the master list (`role`) and the Raft group reflect
+            // it. `joint` means that the group is still in joint consensus.
             MemberChange::Promote if is_voter && role == Some(Role::Voter) => None,
             MemberChange::Promote => {
                 let lag = self.situation(master_list).lag.get(&id).copied();
@@ -375,7 +378,12 @@ impl MemberAdmin<'_> {
             MemberChange::Remove if is_voter || group.learners.contains(&id) || group.joint => {
                 Some(format!("{name} is still a member of the group"))
             }
+
+            // The master is gone, but it knew the key that encrypts secrets. That key must be
+            // replaced.
             MemberChange::Remove => self.pending_secret_rotation(),
+            // A drained master gives up leadership, unless it is the only voter, and then its
+            // minions.
             MemberChange::Drain
                 if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 =>
             {
@@ -389,8 +397,9 @@ impl MemberAdmin<'_> {
         }
     }
 
-    /// Describes the pending rotation of the state secret that follows a removal. Returns `None` if
-    /// no rotation is pending or the tables cannot be read.
+    /// Describes the pending rotation of the state secret (the key that encrypts secrets in the
+    /// replicated state), which follows the removal of a master. Returns `None` if no rotation is
+    /// pending or the tables cannot be read.
     fn pending_secret_rotation(&self) -> Option<String> {
         let secrets = self.consensus.tables().secret_epochs().ok()?;
         (secrets.desired_epoch > secrets.epoch).then(|| {
@@ -428,8 +437,9 @@ fn transfer_error(reason: &str) -> ApiError {
     ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {reason}"))
 }
 
-/// Guards a planned removal against the loss of files. If the master to remove is unreachable, it
-/// may hold the last copy of revisions that all other masters lack.
+/// Guards the planned removal of a master against the loss of files. `survey` lists the revisions
+/// of files that the reachable masters hold. If the master to remove is unreachable, it may hold
+/// the last copy of revisions that all others lack.
 ///
 /// Refuses the plan if such a revision is the current one of its environment. Adds only a warning
 /// if all of them are older revisions.

@@ -49,9 +49,12 @@ const MOVE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// The maximum time that a master which is shutting down waits for its minions to finish moving.
 const SHUTDOWN_MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a minion that attached during a drain is not asked to move. A minion that
-/// reaches no other master can work here for this long. Most such minions simply had not learnt of
-/// the drain yet, and they are the ones that delay its completion.
+/// The time for which a minion that connected to a draining master is not asked to move to another
+/// master.
+///
+/// The value is a compromise. A minion that can reach no other master works here undisturbed for
+/// this long. But most late minions simply had not learnt of the drain yet, and they delay its
+/// completion.
 const NEW_SESSION_GRACE_PERIOD: Duration = Duration::from_secs(15);
 
 /// The maximum time over which a master that is shutting down spreads the moves of its minions.
@@ -109,9 +112,10 @@ impl MinionMover {
 
     /// Asks up to `limit` minions to move to another master, and returns how many it asked.
     ///
-    /// A minion is eligible if it attached before the drain began, or has been attached for a grace
-    /// period since. Sessions that are only waiting are closed instead, so that their minions wait
-    /// at another master. `cluster_time` is the logical time, and `now` is monotonic.
+    /// A minion is eligible if it connected before the drain began, or at least
+    /// [`NEW_SESSION_GRACE_PERIOD`] ago. A minion that still waits for acceptance is disconnected
+    /// instead, so that it waits at another master. `cluster_time` is the logical time, and `now`
+    /// is monotonic.
     fn request_moves(
         &mut self,
         sessions: &Sessions,
@@ -128,6 +132,8 @@ impl MinionMover {
         let is_eligible = |since: LogicalTime| {
             since <= began || cluster_time.since(since) >= NEW_SESSION_GRACE_PERIOD
         };
+
+        // Forget old requests, so that minions that have not moved are asked again.
         self.asked.retain(|_, at| now.saturating_sub(*at) < MOVE_RETRY_INTERVAL);
 
         let mut count = 0;
@@ -142,6 +148,8 @@ impl MinionMover {
                 continue;
             }
 
+            // Only an accepted minion has a seat, and can be asked to move. Any other is
+            // disconnected.
             if session.seat.is_some() {
                 self.asked.insert(session.id, now);
                 let message = ToMinion::Move {
@@ -184,19 +192,23 @@ pub async fn move_minions_while_draining(
             continue;
         }
 
-        // The minions have nowhere to go unless another master is reachable.
+        // The minions have nowhere to go unless another master is reachable. The count includes
+        // this master.
         if consensus.reachable().len() < 2 {
             continue;
         }
 
         let now = consensus.clock().monotonic();
         let drain = drain.get_or_insert_with(|| {
-            let all = sessions.roster().list().len();
-            tracing::info!(minions = all, "this master is draining: its minions are asked to move");
+            let total = sessions.roster().list().len();
+            tracing::info!(
+                minions = total,
+                "this master is draining: its minions are asked to move"
+            );
 
             Drain {
                 since: now,
-                total: all,
+                total,
                 asked_count: 0,
                 mover: MinionMover::new(consensus.now(), "this master is draining"),
             }
@@ -240,8 +252,8 @@ pub async fn prepare_shutdown(consensus: &Consensus, sessions: &Sessions) {
     }
 }
 
-/// Transfers leadership to another voter if this master leads, and waits briefly for the transfer.
-/// Failures are only logged.
+/// Transfers leadership to another voter before a shutdown, if this master leads, and waits briefly
+/// for the transfer. Failures are only logged.
 async fn hand_over(consensus: &Consensus) {
     let group = consensus.group().leader_state();
     if !group.is_self || group.voters.len() < 2 {
@@ -334,9 +346,10 @@ mod tests {
 
     #[test]
     fn drain_duration_grows_with_the_fleet_up_to_the_maximum() {
-        let most = Duration::from_secs(30);
-        let spreads: Vec<u128> =
-            [0, 10, 999, 1_000, 20_000].map(|all| drain_duration(all, most).as_millis()).into();
+        let max = Duration::from_secs(30);
+        let spreads: Vec<u128> = [0, 10, 999, 1_000, 20_000]
+            .map(|minions| drain_duration(minions, max).as_millis())
+            .into();
         assert_eq!(spreads, [0, 300, 29_970, 30_000, 30_000]);
     }
 

@@ -104,6 +104,10 @@ mod tests {
         assert_eq!(progress.time_remaining(500), None, "nothing was done yet");
         progress.record(200, second * 3);
         assert_eq!(progress.time_remaining(500), Some(second * 6));
-        assert_eq!(progress.time_remaining(150), Some(Duration::ZERO), "it is past that");
+        assert_eq!(
+            progress.time_remaining(150),
+            Some(Duration::ZERO),
+            "the target is already applied"
+        );
     }
 }

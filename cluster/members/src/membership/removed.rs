@@ -38,20 +38,26 @@ pub async fn check_removal(credentials: &Credentials, mesh: &Arc<Mesh>) -> Optio
     );
     mesh.update_addresses(&stored);
 
+    // A peer that has expelled this master responds with its master list. That list proves the
+    // removal unless it is older than the stored one. Any other response means that the peer still
+    // counts this master as a member.
     loop {
         for peer in &stored.masters {
             match mesh.call(peer.id, Channel::Work, &Request::Probe, PROBE_TIMEOUT).await {
-                Ok(Response::Expelled(shown)) => {
-                    let shown = shown.verify(&credentials.ca).map(|shown| shown.into_inner());
-                    let proves_removal = |shown: &MasterList| {
-                        !stored.replaces(shown) && shown.master(credentials.master).is_none()
+                Ok(Response::Expelled(peer_list)) => {
+                    let peer_list =
+                        peer_list.verify(&credentials.ca).map(|peer_list| peer_list.into_inner());
+                    let proves_removal = |peer_list: &MasterList| {
+                        !stored.replaces(peer_list)
+                            && peer_list.master(credentials.master).is_none()
                     };
-                    let proof = shown.ok().filter(proves_removal);
+                    let proof = peer_list.ok().filter(proves_removal);
                     if proof.is_some() {
                         return proof;
                     }
                 }
                 Ok(_) => return None,
+                // The peer is unreachable. Try the next one.
                 Err(_) => {}
             }
         }

@@ -41,17 +41,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// The maximum time to wait for another master to store a new state secret on its disk.
+/// The maximum time to wait for another master to store a new state secret (the key that encrypts
+/// secrets in the replicated state) on its disk.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum time to wait for a majority to confirm that this master's tables, and so its master
 /// list, are current.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The interval at which a master checks that it holds the state secret in force.
+/// The interval at which a master checks that it holds the current state secret, the key that
+/// encrypts secrets in the replicated state.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The result of requesting the state secret in force from the other masters.
+/// The result of requesting the current state secret (the key that encrypts secrets in the
+/// replicated state) from the other masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FetchOutcome {
     /// This master holds the secret now.
@@ -62,14 +65,17 @@ enum FetchOutcome {
     Lost,
 }
 
-/// Rotates the state secret if a rotation is due. Only the leader should call this.
+/// Rotates the state secret, the key that encrypts secrets in the replicated state, if a rotation
+/// is due. Only the leader should call this.
 ///
 /// Fails if there is no quorum, the tables cannot be read, or fewer than a majority of the voters
-/// stored the new secret. The next sweep then tries again.
+/// stored the new secret. The leader's next periodic sweep then tries again.
 pub(crate) async fn rotate_if_wanted(
     consensus: &Consensus,
     credentials: &Credentials,
 ) -> Result<(), String> {
+    // Epochs number the state secrets. A rotation is due if the desired epoch is ahead of the one
+    // in force. Read them on a disk thread.
     let tables = Arc::clone(consensus.tables());
     let epochs = consensus
         .group()
@@ -91,8 +97,8 @@ pub(crate) async fn rotate_if_wanted(
         return Ok(());
     }
 
-    // A secret is reused only if the log says that this master drew it, and no master was removed
-    // since.
+    // Resume an interrupted rotation with the same secret only if the log says that this master
+    // generated it, and no master was removed since. Otherwise generate a new secret.
     let logged = consensus.tables().drawn_secret().map_err(|error| error.to_string())?;
     let drawn_here = logged.filter(|drawn| drawn.drawer == consensus.id());
     let resumed = drawn_here.and_then(|drawn| {
@@ -103,6 +109,8 @@ pub(crate) async fn rotate_if_wanted(
         Some(resumed) => resumed,
         None => draw_next(consensus, credentials, &master_list, epochs.epoch + 1).await?,
     };
+
+    // Store the secret on this master's disk, unless the log has abandoned it meanwhile.
     if !store_if_committed(consensus, credentials, epoch, &secret).await? {
         return Err(format!("the state secret {epoch} was given up before it was handed out"));
     }
@@ -124,8 +132,10 @@ pub(crate) async fn rotate_if_wanted(
     Ok(())
 }
 
-/// Generates the state secret for `epoch` and the masters in `master_list`, and commits its check
-/// value to the log. Returns the secret and the committed record.
+/// Generates the next state secret (the key that encrypts secrets in the replicated state), with
+/// the number `epoch`, for the masters in `master_list`. Commits a check value to the log, by which
+/// they can verify the secret without the log revealing it. Returns the secret and the committed
+/// record.
 async fn draw_next(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -133,6 +143,8 @@ async fn draw_next(
     epoch: u64,
 ) -> Result<(Zeroizing<[u8; 32]>, DrawnSecret), String> {
     let ca = consensus.tables().ca().ok_or("there is no cluster yet")?;
+
+    // The current secret is lost if neither this master nor any peer has it.
     let is_lost = credentials.ring.current_secret(&ca).is_none()
         && fetch_from_peers(consensus, credentials).await == FetchOutcome::Lost;
 
@@ -189,10 +201,12 @@ async fn distribute_secret(
     stored.into_iter().flatten().chain([consensus.id()]).collect()
 }
 
-/// Handles [`Request::KeepSecret`] from the master `sender`: stores the new state secret on disk.
+/// Handles [`Request::KeepSecret`] from the master `sender`: stores the new state secret with the
+/// number `epoch` on disk.
 ///
-/// Fails if the log has not committed to this secret, and records that in the audit log. Also fails
-/// if the secret is already in force, there is no quorum, or the disk write fails.
+/// Fails if the secret does not match the check value that was committed for that epoch, and
+/// records this in the audit log. Also fails if the secret is already in force, there is no quorum,
+/// or the disk write fails.
 pub async fn accept_secret(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -222,8 +236,9 @@ pub async fn accept_secret(
     Err(reason)
 }
 
-/// Stores `secret` in place of the previous candidate for `epoch`, if the log has committed to it.
-/// Returns `false`, and stores nothing, if the log has not.
+/// Stores `secret` on disk as the candidate state secret for `epoch`, replacing any earlier
+/// candidate. Returns `false`, and stores nothing, unless it matches the check value that was
+/// committed for that epoch.
 async fn store_if_committed(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -244,7 +259,8 @@ async fn store_if_committed(
     Ok(true)
 }
 
-/// Stores a state secret on this master's disk, and erases the `superseded` candidate.
+/// Stores the state secret for `epoch` on this master's disk, and erases `superseded`, an earlier
+/// candidate for the same epoch.
 async fn store_secret(
     consensus: &Consensus,
     credentials: &Credentials,
@@ -287,9 +303,9 @@ pub async fn secret_for_peer(
     Ok(secret.map(|secret| (epoch, SecretBytes(secret))))
 }
 
-/// Periodically checks that this master holds the state secret in force, and fetches it from other
-/// masters if not. Also erases obsolete shares of the CA's key and checks this master's own share.
-/// Never returns.
+/// Periodically checks that this master holds the state secret in force (the current key for
+/// secrets in the replicated state), and fetches it from other masters if not. Also erases obsolete
+/// shares of the CA's key and checks this master's own share. Never returns.
 pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
     let mut confirmed_check: Option<Vec<u8>> = None;
     loop {
@@ -309,14 +325,15 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
         match credentials.ring.current_secret(&ca) {
             Some(secret) => {
                 let ring = Arc::clone(&credentials.ring);
-                let noted = consensus
+                let saved = consensus
                     .group()
                     .machine()
                     .disk_work()
                     .run(move || ring.save_current_secret(&secret))
                     .await;
 
-                match noted.and_then(|noted| noted) {
+                // Either running the disk task or the write itself may have failed.
+                match saved.and_then(|saved| saved) {
                     Ok(()) => {
                         consensus.set_secret_epoch(Some(epoch));
                         confirmed_check = Some(ca.secret_check);
@@ -331,6 +348,7 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
     }
 }
 
+// The outcome does not matter, because the next round checks the key ring again.
 /// Returns the CA record and the epoch of the state secret in force, or `None` if they cannot be
 /// read. The read runs on a disk thread, so that waiting for the tables blocks no other task.
 async fn read_ca_and_epoch(consensus: &Consensus) -> Option<(CertificateAuthority, u64)> {
@@ -339,8 +357,12 @@ async fn read_ca_and_epoch(consensus: &Consensus) -> Option<(CertificateAuthorit
     consensus.group().machine().disk_work().run(read).await.ok().flatten()
 }
 
-/// Requests the state secret in force from each other master in turn. Stores the first secret that
-/// matches the check value in the replicated state.
+/// Requests the state secret in force (the current key for secrets in the replicated state) from
+/// each other master in turn. Stores the first secret that matches the check value in the
+/// replicated state.
+///
+/// Returns `Held` if it stored one, `Lost` if every master responded and none has it, and otherwise
+/// `Unknown`.
 async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> FetchOutcome {
     let ca_before = consensus.tables().ca();
     let mut others = consensus.mesh().listed();
@@ -359,7 +381,7 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
             .mesh()
             .call(other, Channel::Work, &Request::StateSecret, CONFIRM_TIMEOUT * 2)
             .await;
-        let Ok(Response::StateSecret(given)) = response else {
+        let Ok(Response::StateSecret(offered)) = response else {
             outcome = FetchOutcome::Unknown;
             continue;
         };
@@ -369,7 +391,7 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
         let Some((ca, epoch)) = read_ca_and_epoch(consensus).await else {
             return FetchOutcome::Unknown;
         };
-        let Some((_, SecretBytes(secret))) = given else { continue };
+        let Some((_, SecretBytes(secret))) = offered else { continue };
         if !secret_matches_check(&secret, &ca.secret_check) {
             continue;
         }

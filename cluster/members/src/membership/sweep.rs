@@ -23,7 +23,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval between sweeps while the membership may be changing.
+/// The interval between the leader's checks of the Raft group against the master list, while the
+/// membership may be changing.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum time for the leader to apply all committed entries before it takes a role away from
@@ -36,7 +37,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// The pause after starting a leadership transfer, which gives the successor time to take over.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs the membership sweep periodically, whenever this master is the leader. Never returns.
+/// Periodically changes the Raft group towards the master list, one step at a time, whenever this
+/// master is the leader. Never returns.
 pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credentials>) {
     let mut absences = Absences::default();
     let mut last_revision = None;
@@ -58,7 +60,8 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
     }
 }
 
-/// The leader's snapshot of the desired and the actual membership, on which one sweep decides.
+/// The leader's snapshot of the desired membership (the master list) and the actual Raft group,
+/// from which it picks the next membership step.
 struct MembershipSnapshot {
     master_list: MasterList,
     group: LeaderState,
@@ -76,13 +79,13 @@ impl MembershipSnapshot {
         let members = consensus.status().members.into_iter().filter(|member| member.reachable);
         let reachable = members.map(|member| member.id).collect();
         let group = consensus.group().leader_state();
-        let far = group
+        let too_distant = group
             .learners
             .iter()
             .copied()
             .filter(|id| !is_near_enough_to_vote(consensus, *id))
             .collect();
-        Ok(Some(Self { master_list, group, reachable, ineligible: far }))
+        Ok(Some(Self { master_list, group, reachable, ineligible: too_distant }))
     }
 
     /// Marks the learners that lack revisions of files as ineligible for promotion. A voter must
@@ -105,9 +108,12 @@ impl MembershipSnapshot {
     }
 }
 
-/// Performs one sweep as the leader. Takes the next step towards the master list, if there is one.
-/// Otherwise replaces a long-absent voter, or else reshares the CA's key and rotates the state
-/// secret as needed.
+/// Performs one round of membership maintenance as the leader.
+///
+/// The master list is the signed record of the desired members. Takes the next step that brings the
+/// Raft group in line with it, if there is one. Otherwise replaces a long-absent voter, or else
+/// redistributes the shares of the CA's key and rotates the state secret (the key that encrypts
+/// stored secrets) as needed.
 async fn sweep(
     consensus: &Consensus,
     files: &Files,
@@ -197,6 +203,8 @@ async fn execute_step(
                 let responsive = responsive_masters(consensus, &new_voters).await;
                 reconcile::require_reachable_majority(&new_voters, &responsive)
                     .map_err(|cause| format!("the voters cannot be changed yet: {cause}"))?;
+
+                // Give the future voters their shares of the CA's key first.
                 reshare_before_voter_change(consensus, &new_voters).await?;
             }
         }
@@ -227,6 +235,8 @@ async fn execute_step(
             tracing::info!(master = %learner, name = record.name, "a master joins as a learner");
             group.add_learner(learner, &record.endpoints.mesh).await.map_err(to_message)
         }
+
+        // The master has finished joining. Mark it as active in the master list.
         ReconcileStep::Activate(master) => {
             let Some(MembershipSnapshot { mut master_list, .. }) =
                 MembershipSnapshot::capture(consensus)?
@@ -265,9 +275,11 @@ async fn responsive_masters(
         .collect()
 }
 
-/// Reshares the CA's key among `new_voters` before they become the voters, unless that would raise
-/// the signing threshold. In that case a later sweep reshares it after the change. This order
-/// ensures that any majority of the voters can sign at all times.
+/// Splits the CA's key into new shares for `new_voters` before they become the voters.
+///
+/// Does nothing if that would raise the number of shares needed for a signature; the key is then
+/// split again after the change. This order ensures that any majority of the voters can sign at all
+/// times.
 async fn reshare_before_voter_change(
     consensus: &Consensus,
     new_voters: &BTreeSet<MasterId>,
@@ -287,13 +299,14 @@ async fn commit_master_list(consensus: &Consensus, next: &MasterList) -> Result<
 }
 
 /// Hands over leadership if this leader is low on disk space. The successor is the caught-up voter
-/// with the best disk level, provided that its level is better than the leader's.
+/// with the least severe [`SpaceLevel`], provided that it is less severe than the leader's.
 async fn hand_over_if_disk_low(consensus: &Consensus) {
     let own = consensus.space().disk_space();
     if own.level() == SpaceLevel::Normal {
         return;
     }
 
+    // A voter keeps up if its replicated log is at most `LAG_MAX` entries behind the leader's.
     let group = consensus.group().leader_state();
     let keeps_up = |id: &MasterId| {
         group

@@ -78,8 +78,9 @@ fn holds_data(dir: &Path) -> bool {
     [LOG, STATE, SNAPSHOTS].into_iter().any(holds)
 }
 
-/// Asks the peers whether the cluster relies on data of the master `own`, and retries until one
-/// gives a definite response. Returns `true` if it does.
+/// Asks the peers whether the cluster relies on data of the master `own`, which starts without any.
+/// Retries until one gives a definite response. Returns `true` if the cluster does, which means
+/// that this master has lost its data.
 async fn ask_if_cluster_relies_on(
     master_list: &MasterList,
     own: MasterId,
@@ -95,6 +96,7 @@ async fn ask_if_cluster_relies_on(
                 Ok(Response::Known(Some(known))) => return known,
                 // This master was removed meanwhile. It will find that out as soon as it runs.
                 Ok(Response::Expelled(_)) => return false,
+                // This peer cannot tell, or is unreachable. Try the next one.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -148,7 +150,7 @@ mod tests {
     fn an_empty_directory_and_an_emptied_one_hold_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
         assert!(!holds_data(dir.path()));
-        std::fs::create_dir(dir.path().join("log")).expect("made");
+        std::fs::create_dir(dir.path().join("log")).expect("the directory is created");
         assert!(!holds_data(dir.path()), "it was emptied");
         std::fs::write(dir.path().join("log").join("CURRENT"), "x").expect("written");
         assert!(holds_data(dir.path()));

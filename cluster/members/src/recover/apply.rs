@@ -114,9 +114,12 @@ pub fn apply(
     let ReplayedState { ca, master_list, custody, secrets, files } =
         replay_log(config, engine, &stores)?;
     if root_key.public_key() != ca.public_key {
-        let held = ca.public_key.fingerprint();
-        let given = root_key.public_key().fingerprint();
-        return Err(RecoverError::OtherKey { held: held.to_string(), given: given.to_string() });
+        let cluster_fingerprint = ca.public_key.fingerprint();
+        let key_fingerprint = root_key.public_key().fingerprint();
+        return Err(RecoverError::OtherKey {
+            held: cluster_fingerprint.to_string(),
+            given: key_fingerprint.to_string(),
+        });
     }
 
     // An only voter whose certificate is up to date needs no recovery.
@@ -141,7 +144,8 @@ pub fn apply(
         name: credentials.name.clone(),
         identity: Arc::clone(&credentials.identity),
         authority: Authority::new(credentials.cluster, root_key),
-        // After an interrupted run, the tables already contain the new sharing of the CA's key.
+        // This number identifies the split of the CA's key into shares. After an interrupted run,
+        // the tables already contain the new one.
         sharing: if is_only_voter { custody.holders.number } else { custody.next_number() },
         ca_certificate_pem: ca.certificate_pem,
         state_secret,
@@ -151,14 +155,14 @@ pub fn apply(
 
     // Prepare the new credentials and collect the files. Then append the recovery's entries, unless
     // an earlier run has done so.
-    let (next, proposal) = new_cluster.prepare(config, entropy)?;
+    let (new_credentials, proposal) = new_cluster.prepare(config, entropy)?;
     let files = files.gather(&config.data_dir, copies)?;
     if !is_only_voter {
         force_new_cluster::continue_as_sole_voter(
             &stores.log,
             &stores.tables,
-            next.master,
-            &next.endpoints.mesh,
+            new_credentials.master,
+            &new_credentials.endpoints.mesh,
             files.entries(proposal),
         )?;
     }
@@ -167,26 +171,26 @@ pub fn apply(
 
     // Store a key ring without the secrets of interrupted rotations. The lost masters hold those
     // secrets too, and the next rotation would reuse one.
-    let ring_stored = next.ring.store(disk, &config.data_dir);
+    let ring_stored = new_credentials.ring.store(disk, &config.data_dir);
     ring_stored
         .map_err(|source| CredentialsError::Io { path: config.data_dir.join(RING_FILE), source })?;
-    next.store(disk, &config.data_dir)?;
+    new_credentials.store(disk, &config.data_dir)?;
 
-    let kept = (!is_only_voter).then_some(extent.last);
-    let Credentials { cluster, master, name, .. } = next;
+    let last_kept = (!is_only_voter).then_some(extent.last);
+    let Credentials { cluster, master, name, .. } = new_credentials;
     Ok(Recovered {
         cluster,
         generation,
         master,
         name,
-        last_kept_index: kept,
+        last_kept_index: last_kept,
         files,
         data_dir: config.data_dir.clone(),
     })
 }
 
-/// Derives the state secret for a recovered cluster from the root key, so that the disks of the
-/// lost masters do not hold it.
+/// Derives the state secret (the key that encrypts secrets in the replicated state) of a recovered
+/// cluster from the CA's root key, so that the disks of the lost masters do not hold it.
 ///
 /// The secret is derived instead of random, so that a run which finishes an interrupted recovery
 /// gets the secret whose check value is already in the log.

@@ -74,6 +74,7 @@ pub fn report(
         newest = Some(in_tables);
     }
 
+    // Pairs each id with the master's name, or with "master <id>" if the master list lacks it.
     let with_names = |ids: BTreeSet<MasterId>| {
         let name = |id: MasterId| {
             let record = newest.as_ref().and_then(|newest| newest.master(id));
@@ -84,6 +85,9 @@ pub fn report(
 
     let LogExtent { last, last_term, last_stamp, committed, applied, voters, learners, .. } =
         extent;
+
+    // Replay the log on a copy of the tables, to learn which Git revisions of files and pillar are
+    // needed.
     let required_files =
         replay::with_replayed_tables(&config.data_dir, engine, &stores, ExpectedRevisions::of)?;
     Ok(SurvivorReport {
@@ -155,8 +159,8 @@ impl SurvivorReport {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Returns the key by which survivors are compared. As in Raft, the last term counts first and
-    /// then the last index. The commit index breaks ties.
+    /// Returns the sort key that orders surviving masters by how up to date their logs are. As in
+    /// Raft, the last term counts first and then the last index. The commit index breaks ties.
     fn rank(&self) -> (u64, u64, u64) {
         (self.last_term, self.last, self.committed)
     }
@@ -226,6 +230,12 @@ impl RecoveryPlan {
 }
 
 impl fmt::Display for RecoveryPlan {
+    /// Writes the plan for recovering a cluster that has lost masters, as a labelled report for the
+    /// operator.
+    ///
+    /// The survivors are sorted so that the one with the newest log comes first. `self.missing`
+    /// lists the voters that did not survive. A recovery starts a new generation, after which
+    /// minions ignore masters of older ones.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(best) = self.survivors.first() else { return Ok(()) };
         let missing: Vec<_> =
@@ -277,6 +287,7 @@ impl fmt::Display for RecoveryPlan {
         best.files.write_missing(&others, f)?;
 
         for other in &self.survivors[1..] {
+            // "Entries behind N" means the entries after index N.
             let extra_entries =
                 if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
             writeln!(

@@ -30,16 +30,16 @@ impl SurvivorRevisions {
     /// Compares the revisions that the log refers to (`required`) with those that are `complete` on
     /// the disk.
     pub(super) fn new(required: &ExpectedRevisions, complete: &RevisionSet) -> Self {
-        let mut holdings = Self::default();
+        let mut revisions = Self::default();
         for (tree, commit) in complete {
-            holdings.whole.entry(*tree).or_default().insert(commit.short());
+            revisions.whole.entry(*tree).or_default().insert(commit.short());
         }
 
         for record in &required.environments {
             let missing = record
                 .revisions()
                 .filter(|revision| !complete.contains(&(record.tree, revision.commit)));
-            holdings.lacking.extend(missing.map(|revision| MissingRevision {
+            revisions.lacking.extend(missing.map(|revision| MissingRevision {
                 tree: record.tree,
                 environment: record.name.to_string(),
                 commit: revision.commit.short(),
@@ -47,11 +47,12 @@ impl SurvivorRevisions {
             }));
         }
 
-        holdings
+        revisions
     }
 
-    /// Writes one line for each revision that this survivor lacks, stating which other survivor has
-    /// it or that it is lost. `others` are the names and revisions of the other survivors.
+    /// Writes one line of the recovery plan for each Git revision of files or pillar that this
+    /// surviving master lacks. The line states which other survivor has an intact (`whole`) copy,
+    /// or that the revision is lost. `others` are the names and revisions of the other survivors.
     pub(super) fn write_missing(
         &self,
         others: &[(&str, &Self)],

@@ -4,7 +4,9 @@
 use super::*;
 use saltern_wire::{LogicalTime, MasterId};
 
-/// Returns the report of the survivor `master` in a cluster of five voters at generation 3.
+/// Returns the recovery report of the surviving master with the id `master`, in a cluster of five
+/// voters at generation 3. The tuple gives the term and index of its last log entry, and its commit
+/// index.
 fn report_of(master: u64, (last_term, last, committed): (u64, u64, u64)) -> SurvivorReport {
     let named = |id: u64| (MasterId(id), format!("m{id}"));
     SurvivorReport {
@@ -69,8 +71,11 @@ fn a_majority_needs_no_recovery_and_entries_not_known_to_be_committed_are_kept()
 #[test]
 fn reports_round_trip_as_lines_and_invalid_or_foreign_ones_are_rejected() {
     let own = report_of(1, (7, 100, 90));
-    assert_eq!(SurvivorReport::parse(&format!("report {}\n", own.to_line())).expect("own"), own);
-    assert_eq!(SurvivorReport::parse(&own.to_line()).expect("own"), own);
+    assert_eq!(
+        SurvivorReport::parse(&format!("report {}\n", own.to_line())).expect("a valid report"),
+        own
+    );
+    assert_eq!(SurvivorReport::parse(&own.to_line()).expect("a valid report"), own);
     assert_eq!(SurvivorReport::parse("report nothing").expect_err("no report").exit_code(), 64);
 
     let other =

@@ -14,8 +14,8 @@ use std::time::Duration;
 /// The maximum wait between two handovers to a preferred region that keeps losing leadership.
 pub const HAND_OVER_BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
-/// The maximum number of times that the wait between handovers doubles. Seven doublings of 30
-/// seconds already exceed the limit of one hour.
+/// The maximum number of times that the wait between leadership handovers to the preferred region
+/// doubles. Seven doublings of 30 seconds already exceed the limit of one hour.
 const DOUBLINGS_MAX: u32 = 7;
 
 /// A voter in the preferred region, assessed by the current leader as a possible successor.
@@ -90,9 +90,11 @@ impl RegionPreference {
         Some(fastest.id)
     }
 
-    /// Records that no handover is needed at `now`, because this master is not the leader or may
-    /// remain the leader. Resets the backoff once the last handover has lasted for twice the
-    /// current wait, or for the maximum wait.
+    /// Records that no handover to the preferred region is needed at `now`, because this master is
+    /// not the leader or may remain the leader.
+    ///
+    /// `healthy_time` is the initial wait between handovers. The backoff is reset once the last
+    /// handover has lasted for twice the current wait, or for the maximum wait.
     pub fn record_no_hand_over_needed(&mut self, healthy_time: Duration, now: Duration) {
         self.healthy_since.clear();
         let reset_after = HAND_OVER_BACKOFF_MAX
@@ -114,8 +116,8 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn voter(id: u64, fit: bool, commit_ms: u64) -> LeaderCandidate {
-        LeaderCandidate { id: MasterId(id), is_healthy: fit, commit_us: Some(commit_ms * 1_000) }
+    fn voter(id: u64, is_healthy: bool, commit_ms: u64) -> LeaderCandidate {
+        LeaderCandidate { id: MasterId(id), is_healthy, commit_us: Some(commit_ms * 1_000) }
     }
 
     #[test]
@@ -128,7 +130,7 @@ mod tests {
         assert_eq!(
             preference.choose_successor(&voters, STABLE, at(131)),
             None,
-            "it was asked a moment ago"
+            "the last handover is too recent"
         );
     }
 
@@ -137,9 +139,9 @@ mod tests {
         let mut preference = RegionPreference::default();
         for second in 0..300 {
             // The voter is healthy for 29 seconds, then unhealthy for one.
-            let fit = second % 30 != 29;
+            let is_healthy = second % 30 != 29;
             assert_eq!(
-                preference.choose_successor(&[voter(1, fit, 1)], STABLE, at(second)),
+                preference.choose_successor(&[voter(1, is_healthy, 1)], STABLE, at(second)),
                 None,
                 "second {second}"
             );
@@ -174,7 +176,7 @@ mod tests {
         preference.choose_successor(&[voter(1, true, 1)], STABLE, at(500));
         assert!(
             preference.choose_successor(&[voter(1, true, 1)], STABLE, at(530)).is_some(),
-            "the first wait again"
+            "the backoff is reset to the initial wait"
         );
     }
 }

@@ -39,8 +39,10 @@ pub enum RestartAction {
 }
 
 /// Decides what the master `own` should do now to get from `own_profile` to the cluster's `desired`
-/// timing profile. Learners restart at once, followers in the order of their ids, and the leader
-/// last.
+/// timing profile. A profile is a set of Raft heartbeat and election timeouts, and changing it
+/// takes a restart.
+///
+/// Learners restart at once, followers in the order of their ids, and the leader last.
 pub fn next_restart_action(
     own: MasterId,
     own_profile: Profile,
@@ -126,7 +128,7 @@ mod tests {
             .iter()
             .find(|member| member.id == own)
             .and_then(|member| member.profile)
-            .expect("it runs");
+            .expect("the master has a profile");
         let leader = Some(MasterId(leader)).filter(|leader| leader.0 > 0);
         assert_eq!(
             next_restart_action(own, own_profile, Profile::Geo, leader, &members),

@@ -28,8 +28,9 @@ const LAG_MAX: u64 = 500;
 /// takes at most this long.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(5);
 
-/// The number of consecutive checks that must find it to be this master's turn before it restarts
-/// or hands over leadership. Together they take longer than the age of any probe result.
+/// The number of consecutive checks that must find it to be this master's turn before it restarts,
+/// or hands over leadership, to adopt a new timing profile. The repetition ensures that it does not
+/// act on outdated probes of the other masters.
 const POLLS_BEFORE_RESTART: u32 = 3;
 
 /// Periodically adapts the timing profile and moves leadership to the preferred region, whenever
@@ -65,8 +66,9 @@ fn required_healthy_time(settings: &Settings) -> Duration {
         .min(super::preferred::HAND_OVER_BACKOFF_MAX)
 }
 
-/// Switches the cluster to a slower timing profile if the profile is `auto` and the latency of a
-/// current or future voter is too high for the current one.
+/// Switches the cluster to a slower timing profile (Raft's heartbeat and election timeouts) if the
+/// setting `profile` is `auto` and the latency of a current or future voter is too high for the
+/// current profile.
 ///
 /// Never switches to a faster profile, because a link that was slow once may be slow again. An
 /// operator who has moved the masters closer together can set the profile explicitly.
@@ -84,6 +86,7 @@ async fn slow_down_timing_if_needed(
         &current_and_future_voters(consensus, master_list),
     );
 
+    // Profiles are ordered from fastest to slowest.
     let Some(slower) = measured.filter(|measured| *measured > settings.timing) else { return };
     let command = SettingsCommand::Set { name: "timing".into(), value: serde_json::json!(slower) };
     match consensus.propose(ProposeRequest::control(Command::Settings(command))).await {
@@ -191,6 +194,9 @@ fn assess_candidate(
     let reachable_voters =
         links.iter().filter(|link| link.reachable && voters.contains(&link.to)).count();
     let reaches_majority = 1 + reachable_voters > voters.len() / 2;
+
+    // The timing profile (Raft's heartbeat and election timeouts) must be the cluster's, or
+    // unknown.
     let has_current_profile =
         latencies.profile_of(id).is_none_or(|profile| profile == settings.timing);
 
@@ -244,9 +250,12 @@ pub async fn wait_for_restart_turn(consensus: &Consensus) -> Profile {
 }
 
 /// Decides whether this master should wait, restart or hand over leadership now, in order to adopt
-/// the cluster's timing profile. A master without a quorum always waits.
+/// the cluster's timing profile (Raft's heartbeat and election timeouts). A master without a quorum
+/// always waits.
 fn own_restart_turn(consensus: &Consensus) -> RestartAction {
     let settings = consensus.tables().settings();
+
+    // Wait if this master runs without a profile, or its tables hold no cluster yet.
     let Some(own_profile) = consensus.profile().filter(|_| consensus.tables().cluster().is_some())
     else {
         return RestartAction::Wait;
@@ -343,8 +352,8 @@ pub fn measured_profile(consensus: &Consensus, master_list: &MasterList) -> Opti
     check_profile(consensus, master_list, measured).is_ok().then_some(measured)
 }
 
-/// Describes each master in `master_list` as input for a forecast. `minions` returns the number of
-/// minions attached to a master.
+/// Describes each master in `master_list` as input for a forecast of the effect of losing masters.
+/// `minions` returns the number of minions connected to a master.
 pub fn members(
     consensus: &Consensus,
     master_list: &MasterList,

@@ -156,8 +156,8 @@ pub fn profile_for_median_latency(
     Some(Profile::fastest_for(round_trip.p50_us).unwrap_or(Profile::Geo))
 }
 
-/// The number of probes of a link that are needed before a master can become a voter. Three are
-/// enough to tell distance from a load spike, and take a third of a second.
+/// The number of round trips to a master that must be measured before it can become a voter. Three
+/// are enough to tell distance from a load spike, and take a third of a second.
 const SAMPLES_TO_VOTE: u32 = 3;
 
 /// Returns whether the master `id` is near enough to vote under `timing`. Its link to `leader` must
@@ -176,8 +176,8 @@ pub fn near_enough(
     let link = |other: &MasterId| {
         pairs.get(&pair(id, *other)).filter(|link| link.count >= SAMPLES_TO_VOTE)
     };
-    let near = |link: &RoundTrip| link.p50_us <= timing.heartbeat_ms * 1_000 / 2;
-    link(&leader).is_some() && voters.iter().filter_map(link).all(near)
+    let is_near = |link: &RoundTrip| link.p50_us <= timing.heartbeat_ms * 1_000 / 2;
+    link(&leader).is_some() && voters.iter().filter_map(link).all(is_near)
 }
 
 #[cfg(test)]
@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(
             check_fits(Profile::Lan, &pairs, &members(&[2, 3]), name),
             Ok(()),
-            "the far one is not among them"
+            "the distant master is not a member"
         );
     }
 
@@ -244,7 +244,7 @@ mod tests {
         assert_eq!(
             profile_for_median_latency(&pairs, &members(&[1, 2])),
             Some(Profile::Geo),
-            "the best there is"
+            "the slowest profile is the fallback"
         );
     }
 
@@ -257,23 +257,25 @@ mod tests {
 
     #[test]
     fn a_faster_profile_has_to_be_known_to_fit_and_a_slower_one_need_not() {
-        let known = latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2)), (2, 3, link(1, 2))]);
-        let unknown = latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2))]);
-        let may = |pairs, profile, current| {
+        let all_measured =
+            latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2)), (2, 3, link(1, 2))]);
+        let one_unmeasured = latency_table(&[(1, 2, link(1, 2)), (1, 3, link(1, 2))]);
+        let try_switch = |pairs, profile, current| {
             check_switch(profile, current, pairs, &members(&[1, 2, 3]), name)
         };
-        assert_eq!(may(&known, Profile::Lan, Profile::Geo), Ok(()));
+        assert_eq!(try_switch(&all_measured, Profile::Lan, Profile::Geo), Ok(()));
 
-        let refused =
-            may(&unknown, Profile::Lan, Profile::Geo).expect_err("not measured").to_string();
+        let refused = try_switch(&one_unmeasured, Profile::Lan, Profile::Geo)
+            .expect_err("not measured")
+            .to_string();
         assert!(refused.contains("between m2 and m3 was not measured often enough"), "{refused}");
-        assert_eq!(may(&unknown, Profile::Geo, Profile::Lan), Ok(()));
-        assert_eq!(may(&unknown, Profile::Lan, Profile::Lan), Ok(()));
+        assert_eq!(try_switch(&one_unmeasured, Profile::Geo, Profile::Lan), Ok(()));
+        assert_eq!(try_switch(&one_unmeasured, Profile::Lan, Profile::Lan), Ok(()));
     }
 
     #[test]
     fn a_distant_or_unmeasured_master_may_not_vote() {
-        let near = |latencies: &[(u64, u64, RoundTrip)], profile: Profile| {
+        let may_vote = |latencies: &[(u64, u64, RoundTrip)], profile: Profile| {
             near_enough(
                 profile.timing(),
                 &latency_table(latencies),
@@ -284,17 +286,17 @@ mod tests {
         };
 
         assert!(
-            near(&[(1, 3, link(1, 90)), (2, 3, link(1, 2))], Profile::Lan),
-            "a busy moment is no distance"
+            may_vote(&[(1, 3, link(1, 90)), (2, 3, link(1, 2))], Profile::Lan),
+            "a latency spike does not count as distance"
         );
-        assert!(!near(&[(1, 3, link(100, 101))], Profile::Lan));
-        assert!(near(&[(1, 3, link(100, 101))], Profile::Geo));
+        assert!(!may_vote(&[(1, 3, link(100, 101))], Profile::Lan));
+        assert!(may_vote(&[(1, 3, link(100, 101))], Profile::Geo));
         assert!(
-            !near(&[(1, 3, link(1, 1)), (2, 3, link(100, 101))], Profile::Lan),
+            !may_vote(&[(1, 3, link(1, 1)), (2, 3, link(100, 101))], Profile::Lan),
             "far from another voter"
         );
-        assert!(!near(&[(1, 3, RoundTrip { count: 2, ..link(1, 1) })], Profile::Lan));
-        assert!(!near(&[], Profile::Geo));
+        assert!(!may_vote(&[(1, 3, RoundTrip { count: 2, ..link(1, 1) })], Profile::Lan));
+        assert!(!may_vote(&[], Profile::Geo));
     }
 
     #[test]

@@ -24,8 +24,9 @@ async fn render(config: PillarConfig) -> Result<Value, RenderError> {
     let fixture = Fixture::with_config(config).await;
     fixture.push_app("app: {port: 80, user: www, hosts: [db-1]}").await;
 
-    let order = RenderRequest::plain(&fixture.minion, &fixture.pillars.current_revisions().await?);
-    let rendering = Rendering::prepare(&fixture.pillars.master, order, RenderPermit::new(None))?;
+    let request =
+        RenderRequest::plain(&fixture.minion, &fixture.pillars.current_revisions().await?);
+    let rendering = Rendering::prepare(&fixture.pillars.master, request, RenderPermit::new(None))?;
     let render = move || rendering.render(None).map(|merged| unpack_to_json(merged.data));
     tokio::task::spawn_blocking(render).await.unwrap()
 }

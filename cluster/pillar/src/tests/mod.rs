@@ -97,7 +97,9 @@ impl Fixture {
         self.push("base", &[TOP, ("app.sls", app)]).await
     }
 
-    /// Opens a job for the minion at the current revisions.
+    /// Opens a job for the minion, pinned to the current revisions of the file trees. `by_admin`
+    /// says whether an admin submitted it, and `keywords` is a JSON object with its keyword
+    /// arguments.
     async fn open_job(&self, by_admin: bool, keywords: Value) -> Job {
         let keywords = keywords.as_object().unwrap().clone();
         let job = Job { by_admin, keywords, ..self.cluster.master.job_for(self.ordinal) };

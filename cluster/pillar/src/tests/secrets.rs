@@ -23,9 +23,9 @@ async fn count_matches(fixture: &Fixture, expression: &str) -> Result<u64, ApiEr
     let mut budget = Budget::default();
     let matcher = target.job_matcher(&mut budget).unwrap();
 
-    let sight = ReadScope::default();
+    let scope = ReadScope::default();
     let workers = FairWorkers::new(None);
-    let matched = fixture.pillars.resolve(matcher, budget, &sight, &workers, "ada").await?;
+    let matched = fixture.pillars.resolve(matcher, budget, &scope, &workers, "ada").await?;
     Ok(matched.len())
 }
 

@@ -68,10 +68,11 @@ impl Workers {
     }
 
     /// Runs `task` in an idle or new worker process, and blocks until it is done. `master` handles
-    /// the worker's requests.
+    /// the worker's requests for files, functions and decryption.
     ///
     /// The task runs in this process instead if no worker program is configured or there are no
-    /// pillar files to render.
+    /// pillar files to render. Fails if a template fails, or if the worker cannot start, dies or
+    /// times out.
     pub(crate) fn perform(
         &self,
         task: WorkerTask,
@@ -94,7 +95,8 @@ impl Workers {
                 ))
             })?;
 
-        // Reuse the worker afterwards, unless it has died or retains too much memory.
+        // The outer error, which `?` returns, means that the worker is unusable. Otherwise keep the
+        // worker for reuse, unless it retains too much memory.
         let result = process.perform(task, &*master, &*self.clock, &self.large)?;
         if !process.retains_too_much_memory() {
             self.idle.lock().push((process, self.clock.monotonic()));

@@ -66,7 +66,8 @@ impl WorkerProcess {
         Ok(Self { child, socket: BufReader::new(socket), stderr, memory_mib, timeout })
     }
 
-    /// Runs `task` in the worker, and lets `master` handle its requests.
+    /// Runs `task` in the worker, and lets `master` handle the worker's requests. `large` limits
+    /// how many large results the master holds in memory at once.
     ///
     /// The inner error comes from a template, and the worker remains usable. The outer error means
     /// that the worker has died or was killed.
@@ -95,8 +96,11 @@ impl WorkerProcess {
         private_bytes > (self.memory_mib << 20) / 4
     }
 
-    /// Sends `task` to the worker and answers its requests until it reports the result. Fails if
-    /// the socket fails or the task times out.
+    /// Sends `task` to the worker and lets `master` answer its requests, until the worker reports
+    /// the result. `large` limits how many large results the master holds in memory at once.
+    ///
+    /// The outer error means that the socket failed or the task timed out. The inner error comes
+    /// from a template.
     fn exchange_messages(
         &mut self,
         task: WorkerTask,
@@ -104,6 +108,8 @@ impl WorkerProcess {
         clock: &dyn Clock,
         large: &LargePillarLimit,
     ) -> io::Result<Result<TaskOutput, RenderError>> {
+        // Discard the previous task's error output, so that it is not blamed for a crash in this
+        // one.
         self.stderr.set_len(0)?;
         self.stderr.rewind()?;
 
@@ -136,8 +142,9 @@ impl WorkerProcess {
         }
     }
 
-    /// Kills a worker after communication with it failed with `error`. Returns an error that
-    /// explains the likely reason and names the SLS file that was being rendered.
+    /// Kills a worker (a process that renders pillar templates) after communication with it failed
+    /// with `error`. Returns an error that explains the likely reason and names the SLS file that
+    /// was being rendered.
     fn kill_and_diagnose(&mut self, error: ErrorKind) -> RenderError {
         let status = self.child.kill().and_then(|()| self.child.wait()).ok();
 

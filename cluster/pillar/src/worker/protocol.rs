@@ -21,7 +21,8 @@ const MESSAGE_BYTES_MAX: usize = 2 * PILLAR_BYTES_MAX;
 /// A task for a worker process.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum WorkerTask {
-    /// Renders the pillar tree with `environment` as `pillarenv`, and finds the origins of `key`.
+    /// Renders the pillar tree with `environment` as `pillarenv`. If a pillar `key` is given, also
+    /// finds the files and lines that set it.
     Render { subject: TaskInputs, environment: Option<String>, key: Option<String> },
     /// Finds the locations where a grain, which a minion can forge, decides who gets pillar data.
     Exposed(TaskInputs),
@@ -39,7 +40,7 @@ pub(crate) enum WorkerTask {
 pub(crate) struct TaskInputs {
     pub revisions: Revisions,
     pub grains: Map,
-    /// The pillar merged before this task, packed into JSON.
+    /// The pillar data merged before this task, in the JSON encoding of `pack`.
     pub pillar: Value,
     pub options: Map,
     pub secrets: BTreeMap<String, String>,
@@ -56,14 +57,14 @@ pub(crate) struct TaskOutput {
     pub data: Value,
     /// The estimated memory use of the pillar and its origins, in bytes.
     pub weight: usize,
-    /// The locations that set the requested key.
+    /// The files and lines that set the requested pillar key.
     pub origins: Vec<PillarOrigin>,
     /// The locations where a grain decides who gets pillar data.
     pub exposed: Vec<String>,
     /// The paths that templates have read or looked for, by environment.
     pub files: BTreeMap<String, BTreeSet<String>>,
-    /// The permit for a large pillar, if the master needed it to decode this message. Always `None`
-    /// in the worker.
+    /// The permit that the master took from its limit on concurrent large pillars before it decoded
+    /// this message. `None` for a small message, and always in the worker.
     #[serde(skip)]
     pub large_permit: Option<OwnedSemaphorePermit>,
 }
@@ -113,7 +114,7 @@ pub(crate) enum MasterResponse {
 /// socket.
 pub(crate) trait MasterAccess: Send + Sync {
     /// Handles one request of a template. The error is a message for the template's author.
-    fn handle(&self, question: WorkerRequest) -> Result<MasterResponse, String>;
+    fn handle(&self, request: WorkerRequest) -> Result<MasterResponse, String>;
 
     /// Announces that the SLS file at `path` is rendered next.
     fn begin_sls(&self, _path: &str) {}
@@ -157,7 +158,8 @@ pub(super) fn send(mut socket: impl Write, message: &impl Encoded) -> io::Result
 
 /// Receives a message from a worker. Fails if it is longer than [`MESSAGE_BYTES_MAX`].
 ///
-/// A long message is not read until `large` grants its permit, so it waits in the worker's memory.
+/// `large` limits how many large pillars the master holds in memory at once. A long message is not
+/// read until it gets a permit from that limit, so it waits in the worker's memory.
 pub(super) fn receive_from_worker(
     mut socket: impl Read,
     large: &LargePillarLimit,

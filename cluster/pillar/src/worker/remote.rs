@@ -135,14 +135,14 @@ impl Tree for CachedFiles {
 }
 
 impl MasterProxy {
-    pub(super) fn new(files: Arc<CachedFiles>, subject: &TaskInputs) -> Self {
+    pub(super) fn new(files: Arc<CachedFiles>, inputs: &TaskInputs) -> Self {
         let secrets = Secrets::default();
-        secrets.set_named(subject.secrets.clone());
+        secrets.set_named(inputs.secrets.clone());
 
         Self {
             files,
-            host_access: subject.host_access,
-            bridge: subject.bridge,
+            host_access: inputs.host_access,
+            bridge: inputs.bridge,
             initial_secrets: secrets.hidden().into_iter().collect(),
             reported_count: AtomicUsize::new(secrets.len()),
             log_lines: AtomicUsize::new(0),

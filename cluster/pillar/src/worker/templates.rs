@@ -45,13 +45,13 @@ impl Templates {
                 self.render(subject, environment.as_deref(), key.as_deref())
             }
             WorkerTask::Exposed(subject) => {
-                let (renderer, remote) = self.renderer(subject);
-                let found = pillar::find_exposures(&renderer)
-                    .map_err(|error| RenderError::of_template(&error, &remote.secrets))?;
-                let exposed = found
+                let (renderer, proxy) = self.renderer(subject);
+                let exposures = pillar::find_exposures(&renderer)
+                    .map_err(|error| RenderError::of_template(&error, &proxy.secrets))?;
+                let exposed = exposures
                     .iter()
                     .take(EXPOSED_MAX)
-                    .map(|place| remote.secrets.mask(&place.to_string()))
+                    .map(|location| proxy.secrets.mask(&location.to_string()))
                     .collect();
                 Ok(TaskOutput { exposed, ..TaskOutput::default() })
             }
@@ -64,17 +64,17 @@ impl Templates {
         }
     }
 
-    /// Renders the pillar tree for one minion with `environment` as `pillarenv`. If `key` is given,
-    /// also collects the locations that set it.
+    /// Renders the pillar tree for one minion with `environment` as `pillarenv`. If a pillar `key`
+    /// is given, also collects the files and lines that set it.
     fn render(
         &mut self,
-        subject: TaskInputs,
+        inputs: TaskInputs,
         environment: Option<&str>,
         key: Option<&str>,
     ) -> Result<TaskOutput, RenderError> {
-        let (renderer, remote) = self.renderer(subject);
+        let (renderer, proxy) = self.renderer(inputs);
         let tree = pillar::gather(&renderer, environment)
-            .map_err(|error| RenderError::of_template(&error, &remote.secrets))?;
+            .map_err(|error| RenderError::of_template(&error, &proxy.secrets))?;
         let origins: Vec<PillarOrigin> =
             tree.sources.iter().filter_map(|source| origin(source, key?)).collect();
 
@@ -84,26 +84,26 @@ impl Templates {
         let weight = weigh(origins.iter().map(|origin| &origin.value).chain([&data]))
             .map_err(RenderError::public_error)?;
         self.last_rendering = Some((tree, renderer));
-        remote.report_derived_secrets().map_err(RenderError::public_error)?;
+        proxy.report_derived_secrets().map_err(RenderError::public_error)?;
 
         Ok(TaskOutput {
             data,
             weight,
             origins,
-            files: remote.take_paths().map_err(RenderError::public_error)?,
+            files: proxy.take_paths().map_err(RenderError::public_error)?,
             ..TaskOutput::default()
         })
     }
 
-    /// Creates a renderer for the minion in `subject`, and returns it with its proxy for the
-    /// master.
-    fn renderer(&mut self, subject: TaskInputs) -> (Renderer, Arc<MasterProxy>) {
-        let (files, compiled) = self.tree(&subject.revisions);
-        let remote = Arc::new(MasterProxy::new(files, &subject));
+    /// Creates a renderer for the minion that `inputs` describes. Also returns the proxy through
+    /// which its templates reach the master.
+    fn renderer(&mut self, inputs: TaskInputs) -> (Renderer, Arc<MasterProxy>) {
+        let (files, compiled) = self.tree(&inputs.revisions);
+        let proxy = Arc::new(MasterProxy::new(files, &inputs));
         let [grains, options] =
-            [subject.grains, subject.options].map(|map| from_json(&map.into(), false));
-        let minion = Minion { grains, pillar: unpack(&subject.pillar), options };
-        (Renderer::with_cache(compiled, remote.clone(), remote.clone(), &minion), remote)
+            [inputs.grains, inputs.options].map(|map| from_json(&map.into(), false));
+        let minion = Minion { grains, pillar: unpack(&inputs.pillar), options };
+        (Renderer::with_cache(compiled, proxy.clone(), proxy.clone(), &minion), proxy)
     }
 
     /// Returns the files and compiled templates at `revisions`, from the cache if possible.

@@ -93,8 +93,11 @@ pub(super) async fn advertise(
     Ok(refs)
 }
 
-/// Starts `git upload-pack` with `options` on a temporary repository that has the pushed branches
-/// of `tree`. The process reads `request` as its input.
+/// Starts `git upload-pack`, the server side of a clone or fetch, with `options`. It runs on a
+/// temporary repository that has the pushed branches of `tree`, and reads `request` as its input.
+///
+/// The returned output owns the process, the temporary repository and `permit`, and releases them
+/// when it is dropped.
 async fn spawn_upload_pack(
     sources: &Sources,
     tree: TreeKind,

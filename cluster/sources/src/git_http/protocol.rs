@@ -95,6 +95,8 @@ impl PushCommands {
         let mut status = line(b"unpack ok\n");
         let mut messages = String::new();
         for (RefUpdate { reference, .. }, outcome) in self.updates.iter().zip(outcomes) {
+            // In Git's protocol, `ng` rejects a ref. With a side band (a separate channel for
+            // messages), the reason goes there.
             let ref_status = match outcome {
                 Ok(_) => format!("ok {reference}\n"),
                 Err(_) if self.has_side_band => format!("ng {reference} see above\n"),

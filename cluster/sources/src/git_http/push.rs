@@ -92,23 +92,26 @@ impl GitPush<'_> {
         let Self { sources, pusher, tree } = *self;
         let _permit = sources.acquire_push_slot(pusher).await?;
 
-        // Save the upload to a file before taking the write lock, because the client may be slow.
+        // Save the upload to a file before blocking garbage collection, because the client may be
+        // slow.
         let pack =
             SpaceAllowance::of(sources, tree, Some(&pusher.actor)).await?.spool(pack).await?;
         let _writing = sources.files.block_collection(tree).await;
 
         // The upload may have taken a long time, so measure the free space again.
-        let capacity = SpaceAllowance::of(sources, tree, Some(&pusher.actor)).await?;
+        let allowance = SpaceAllowance::of(sources, tree, Some(&pusher.actor)).await?;
 
-        // Store the pack only if the pusher is allowed to make an update that needs it.
+        // Store the pack only if the pusher is allowed to make an update that needs it. Only the
+        // verdict matters here, not the message.
+        let force = false;
         let may_push = |(_, environment): (&str, Environment)| {
-            pusher.grant.may_push("", tree, &environment, false).is_ok()
+            pusher.grant.may_push("", tree, &environment, force).is_ok()
         };
         let needs_pack = |update: &RefUpdate| {
             update.new.is_some() && environment_of(&update.reference).is_ok_and(may_push)
         };
         if commands.updates.iter().any(needs_pack)
-            && let Err(mut failure) = self.store(pack, &capacity).await
+            && let Err(mut failure) = self.store(pack, &allowance).await
         {
             if commands.is_shallow {
                 failure.message +=
@@ -119,16 +122,16 @@ impl GitPush<'_> {
 
         let mut outcomes = Vec::new();
         for update in &commands.updates {
-            outcomes.push(self.update_branch(update, &capacity).await);
+            outcomes.push(self.update_branch(update, &allowance).await);
         }
 
         Ok(outcomes)
     }
 
     /// Charges the size of `pack` to the pusher's quota, and stores its objects in the repository.
-    async fn store(&self, pack: File, capacity: &SpaceAllowance<'_>) -> Result<(), ApiError> {
+    async fn store(&self, pack: File, allowance: &SpaceAllowance<'_>) -> Result<(), ApiError> {
         let pack = blocking(move || UntrustedPack::measure(pack)).await?;
-        capacity.reserve(pack.stored_bytes_max())?;
+        allowance.reserve(pack.stored_bytes_max())?;
         self.sources
             .with_repository(self.tree, move |repository| {
                 as_git_repository(repository)?.receive(pack)
@@ -141,14 +144,15 @@ impl GitPush<'_> {
     async fn update_branch(
         &self,
         update: &RefUpdate,
-        capacity: &SpaceAllowance<'_>,
+        allowance: &SpaceAllowance<'_>,
     ) -> Result<PushResult, ApiError> {
         let Self { sources, pusher, tree } = *self;
         let (branch, environment) = environment_of(&update.reference)?;
-        sources.require_push_permission(pusher, tree, &environment, false).await?;
+        let force = false;
+        sources.require_push_permission(pusher, tree, &environment, force).await?;
         let kind = SourceKind::Push;
-        let seen = self.replaced_sources(branch, &environment, update).await?;
-        let old = seen.first().and_then(|source| source.commit);
+        let replaced = self.replaced_sources(branch, &environment, update).await?;
+        let old = replaced.first().and_then(|source| source.commit);
 
         // Start with the change that deletes the branch, which always counts as forced. If the
         // update names a new commit, the next step fills it in.
@@ -156,7 +160,7 @@ impl GitPush<'_> {
             tree,
             environment,
             kind,
-            expected: seen,
+            expected: replaced,
             sources: Vec::new(),
             subject: format!("deleted the branch {branch}"),
             forced: true,
@@ -165,13 +169,17 @@ impl GitPush<'_> {
         };
 
         if let Some(new) = update.new {
-            // The size of a layer is known only after it is stored. Reserving 0 bytes fails if the
-            // layers of this push's earlier branches have exceeded the quota.
-            capacity.reserve(0)?;
+            // The commit is imported as a layer, which holds the files to serve. Its size is known
+            // only after it is stored. Reserving 0 bytes fails if the layers of this push's earlier
+            // branches have exceeded the quota.
+            allowance.reserve(0)?;
             let ImportedCommit { layer, subject, notes, stored_bytes, is_fast_forward } = sources
                 .walk(tree, Some(&pusher.actor), move |repository| import(repository, old, new))
                 .await?;
-            capacity.record(stored_bytes);
+            allowance.record(stored_bytes);
+
+            // The rank orders the sources of an environment. A push is the only source of its kind,
+            // so its index is 0.
             let rank = sources.config.rank(tree, kind, 0);
             let source =
                 Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
@@ -206,8 +214,10 @@ impl GitPush<'_> {
     ) -> Result<Vec<Source>, ApiError> {
         let Self { sources, tree, .. } = *self;
         sources.confirm().await?;
-        let seen = sources.sources_of_kind(tree, environment, SourceKind::Push);
-        if let Some(Source { name, .. }) = seen.iter().find(|source| source.name != branch) {
+        let replaced = sources.sources_of_kind(tree, environment, SourceKind::Push);
+
+        // The first branch that was pushed to an environment remains its only one.
+        if let Some(Source { name, .. }) = replaced.iter().find(|source| source.name != branch) {
             return Err(invalid(format!(
                 "{tree}/{environment} follows the branch {name}: push {branch}:{name}"
             )));
@@ -215,7 +225,7 @@ impl GitPush<'_> {
 
         // The branch must be at the expected commit, or already at the new one (a repeated push). A
         // branch that all masters have lost accepts any push.
-        let tip = seen.first().and_then(|source| source.commit);
+        let tip = replaced.first().and_then(|source| source.commit);
         if tip != update.old && tip != update.new && !sources.is_lost(tree, environment).await {
             let current = sources.current(tree, environment);
             if update.old.is_none()
@@ -228,12 +238,12 @@ impl GitPush<'_> {
             return Err(concurrent_change_error(tree, environment, current.as_ref()));
         }
 
-        Ok(seen)
+        Ok(replaced)
     }
 }
 
-/// Converts the pushed commit `new` into a layer, and determines whether it is a fast-forward from
-/// `old`. Fails if the push did not include `new`.
+/// Converts the pushed commit `new` into a layer (a commit with the files to serve), and determines
+/// whether it is a fast-forward from `old`. Fails if the push did not include `new`.
 fn import(
     repository: &Arc<dyn Repository>,
     old: Option<ObjectId>,

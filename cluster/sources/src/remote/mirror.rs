@@ -34,8 +34,8 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum size of git's output, in bytes. This limits the list of refs.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// The number of fetches after which a mirror is deleted and created again. Nothing else removes
-/// its old objects.
+/// The number of fetches after which the local copy of a git remote is deleted and created again.
+/// Nothing else removes its old objects.
 const FETCHES_MAX: u32 = 100;
 
 /// The ssh command that git uses. It never prompts, never trusts an unknown host, and offers only
@@ -64,7 +64,7 @@ pub(super) struct Mirror {
 pub(super) struct FetchedLayer {
     /// The remote's commit.
     pub(super) commit: ObjectId,
-    /// The commit of the layer that was made from it.
+    /// The commit with only the files to serve, made from the remote's commit.
     pub(super) layer: ObjectId,
     /// The subject line of the remote's commit.
     pub(super) subject: String,
@@ -110,7 +110,7 @@ impl Mirror {
     }
 
     /// Fetches `reference` from the remote, and copies the directory that `mapping` selects into
-    /// this master's repository as a layer.
+    /// this master's repository as a commit of its own (a layer).
     pub(super) async fn fetch(
         &mut self,
         sources: &Sources,
@@ -122,6 +122,7 @@ impl Mirror {
         // The count stays `None` if git fails or is cancelled, so the mirror is then recreated.
         let fetches = self.fetches.take();
 
+        // Fetch only the newest commit of the ref. The `+` also accepts a rewritten history.
         let refspec = format!("+{reference}:{reference}");
         let options =
             ["fetch", "--quiet", "--keep", "--depth=1", "--no-tags", "--no-recurse-submodules"];
@@ -133,6 +134,7 @@ impl Mirror {
         )
         .await?;
 
+        // Resolve the ref to a commit id. `^{commit}` peels an annotated tag.
         let commit = self
             .run_git(
                 sources,
@@ -210,6 +212,10 @@ impl Mirror {
     ) -> Result<String, ApiError> {
         let mut command = Command::from(self.repository.command(arguments));
         let _credential_files = self.authenticate(sources, &mut command)?;
+
+        // Pass the proxy settings on, and restrict the protocols. Abort an HTTP transfer that stays
+        // below 1 byte per second for 120 s. Git gets its own process group, so that its children
+        // can be killed with it.
         command
             .envs(PROXY_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs([("GIT_ALLOW_PROTOCOL", "file:git:http:https:ssh"), ("GIT_SSH_COMMAND", SSH)]);
@@ -271,6 +277,7 @@ impl Mirror {
             );
             let header = format!("Authorization: Basic {}", BASE64_STANDARD.encode(pair));
 
+            // Pass two Git settings through the environment: the header, and a ban on redirects.
             // After a redirect, git would send the header to the new host.
             command.envs([
                 ("GIT_CONFIG_KEY_0", "http.followRedirects"),
@@ -306,8 +313,8 @@ impl Mirror {
     }
 }
 
-/// Builds the layer for `commit` inside the mirror. Returns the layer and the ids of all git
-/// objects that it consists of.
+/// Builds, inside `mirror`, a commit (layer) with only those files of `commit` that `mapping`
+/// selects. Returns it with the ids of all git objects that it consists of.
 fn import(
     mirror: &Arc<dyn Repository>,
     commit: ObjectId,

@@ -70,8 +70,9 @@ impl Remotes {
             return vec![failure];
         }
 
-        // Note each environment's published layers before contacting any remote. Publishing fails
-        // if another round has replaced them in the meantime.
+        // Note each environment's published layers (one commit of files per remote) before
+        // contacting any remote. Publishing fails if another round has replaced them in the
+        // meantime.
         let tree = self.tree;
         let records = sources
             .consensus()
@@ -80,7 +81,7 @@ impl Remotes {
             .into_iter()
             .filter(|record| record.tree == tree);
 
-        let mut seen: BTreeMap<_, _> = records
+        let mut published: BTreeMap<_, _> = records
             .map(|record| (record.name.clone(), sources.sources_of_kind(tree, &record.name, KIND)))
             .collect();
 
@@ -92,14 +93,14 @@ impl Remotes {
                 .await
                 .map_err(|failure| with_subject(&mirror.remote.url, failure));
             for environment in listing.iter().flat_map(|(_, environments)| environments) {
-                seen.entry(environment.clone()).or_default();
+                published.entry(environment.clone()).or_default();
             }
             failures.extend(listing.as_ref().err().cloned());
             listings.push(listing);
         }
 
         // Build and publish one change per environment.
-        for (environment, seen) in seen {
+        for (environment, published) in published {
             let no_layers = Vec::new();
             let subject = "the remotes changed".into();
             let notes = Vec::new();
@@ -107,7 +108,7 @@ impl Remotes {
                 tree,
                 environment,
                 kind: KIND,
-                expected: seen,
+                expected: published,
                 sources: no_layers,
                 subject,
                 forced: false,
@@ -120,11 +121,11 @@ impl Remotes {
         failures
     }
 
-    /// Builds the layers of one environment from all remotes, and publishes them if they have
-    /// changed. Returns the errors that occurred.
+    /// Builds the layers of one environment (one commit of files per git remote), and publishes
+    /// them if they have changed. Returns the errors that occurred.
     ///
-    /// `listings` has one entry per mirror. `change` arrives with the published layers in `seen`
-    /// and no new layers yet.
+    /// `listings` has one entry per remote. `change` arrives with the published layers in
+    /// `expected` and no new layers yet.
     async fn update_environment(
         &mut self,
         sources: &Sources,
@@ -162,8 +163,11 @@ impl Remotes {
             let fetched =
                 match choose_action(listing, &environment, &mapping, previous.as_ref(), is_settled)
                 {
+                    // Leave this remote out of the environment.
                     LayerAction::Drop => continue,
+                    // Postpone the whole environment to a later round.
                     LayerAction::Wait => return failures,
+                    // Reuse the previous layer.
                     LayerAction::Keep => None,
                     LayerAction::RefMissing => Some(Err(invalid(format!(
                         "it has no branch or tag {}: correct its options",
@@ -216,8 +220,8 @@ impl Remotes {
         failures
     }
 
-    /// Returns the name of a published layer that none of this master's remotes would produce, if
-    /// there is such a layer.
+    /// Returns the name of a published source in `change.expected` that none of this master's git
+    /// remotes would produce, if there is one.
     fn unknown_layer(&self, change: &SourceChange) -> Option<String> {
         let mappings = self
             .mirrors
@@ -233,11 +237,11 @@ impl Remotes {
     }
 }
 
-/// The action to take for one remote in one environment.
+/// The action to take for the files that one git remote contributes to one environment (its layer).
 enum LayerAction {
-    /// The remote does not serve the environment, so it gets no layer.
+    /// The remote does not serve the environment, so it contributes no files.
     Drop,
-    /// The remote keeps its previous layer, if it has one.
+    /// The remote's previously published files, if any, stay as they are.
     Keep,
     /// The remote is unreachable, and the environment would be incomplete without it.
     Wait,
@@ -247,12 +251,12 @@ enum LayerAction {
     Fetch(String),
 }
 
-/// Decides what to do with one remote's layer in `environment`. `previous` is the remote's
-/// published layer, if any.
+/// Decides what to do with the files that one git remote contributes to `environment`. `previous`
+/// is what was last published from that remote, if anything.
 ///
 /// `is_settled` means that the environment was published before with this master's remotes. A
-/// remote without a previous layer is then known not to serve it, so there is no need to wait for
-/// that remote while it is unreachable.
+/// remote without `previous` is then known not to serve it, so there is no need to wait for that
+/// remote while it is unreachable.
 fn choose_action(
     listing: &RemoteListing,
     environment: &Environment,

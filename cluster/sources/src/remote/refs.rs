@@ -93,8 +93,8 @@ impl RefMapping {
         is_served.then(|| Self::unfiltered(remote, environment))
     }
 
-    /// Returns the mapping of `remote` for `environment`, even if the remote's options exclude that
-    /// environment.
+    /// Returns which ref and which directory of the Git `remote` serve the Salt `environment`, even
+    /// if the remote's options exclude that environment.
     fn unfiltered(remote: &Remote, environment: &Environment) -> Self {
         let options = &remote.options;
         let is_base = *environment == Environment::base();
@@ -124,6 +124,8 @@ impl RefMapping {
                 .map(|(key, value)| format!(" {key}={value}")),
         );
 
+        // Without an explicit ref, `base` uses the default branch, and any other environment the
+        // ref of its own name.
         let candidates = match &explicit_ref {
             Some(reference) => vec![reference.clone()],
             None if is_base => vec!["master".into(), "main".into()],

@@ -68,12 +68,12 @@ struct EdnEvent<'a> {
 ///
 /// Fails with `Op` if an operation cannot be serialized.
 pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
-    let newest = operations
+    let latest_ns = operations
         .iter()
         .map(|operation| operation.begun_ns.max(operation.ended().unwrap_or(0)))
         .max();
 
-    let last_ns = newest.unwrap_or_default();
+    let last_ns = latest_ns.unwrap_or_default();
 
     // Split each operation into an invocation and a completion. An operation without a response
     // completes at the end of the history.
@@ -149,9 +149,12 @@ fn event_to_map(
     event: &EdnEvent<'_>,
     process: u64,
 ) -> Result<Map<String, Value>, EdnError> {
-    let EdnEvent { at_ns, is_completion: end, line, operation } = event;
+    let EdnEvent { at_ns, is_completion, line, operation } = event;
+
+    // The nemesis is the process that injects faults. Jepsen uses `:info` for its events, and for a
+    // completion whose outcome is unknown.
     let is_nemesis = operation.process == "nemesis";
-    let kind = match (is_nemesis, end, operation.ok, operation.is_unknown()) {
+    let kind = match (is_nemesis, is_completion, operation.ok, operation.is_unknown()) {
         (true, ..) | (_, true, false, true) => ":info",
         (_, false, ..) => ":invoke",
         (_, true, true, _) => ":ok",
@@ -161,7 +164,9 @@ fn event_to_map(
     let process = if is_nemesis { json!(":nemesis") } else { json!(process) };
     let mut op = serde_json::to_value(&operation.op)?;
     let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (f, value) = function_and_value(&operation.op, &op, *end);
+    let (f, value) = function_and_value(&operation.op, &op, *is_completion);
+
+    // `f` is Jepsen's name for the function. It defaults to the operation's own name as a keyword.
     let f = f.map_or(format!(":{}", name.replace('_', "-")), str::to_owned);
 
     // Fill in the keys that Jepsen's tools read, and the client's name.
@@ -178,8 +183,9 @@ fn event_to_map(
     map.insert("time".into(), json!(at_ns));
     map.insert("client".into(), json!(operation.process));
 
-    // A completion also carries the whole operation, so that `read` can restore it.
-    if *end {
+    // A completion also carries the whole operation (`deed`), so that `read` can restore it. `ver`
+    // is its log index, `unheard` means that no response arrived, and `done` that it succeeded.
+    if *is_completion {
         map.insert("line".into(), json!(line));
         map.insert("ver".into(), json!(operation.revision));
         map.insert("begun".into(), json!(operation.begun_ns));

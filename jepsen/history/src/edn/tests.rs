@@ -25,7 +25,7 @@ fn string_set(names: &[&str]) -> BTreeSet<String> {
 /// Returns a history with a sample of nearly every kind of operation, including strings that need
 /// escaping.
 fn sample_history() -> Vec<Operation> {
-    let seen = ObservedJob {
+    let observed_job = ObservedJob {
         token: "t\"1\\".into(),
         minions: string_set(&["a", ":b", "7"]),
         done: true,
@@ -43,7 +43,7 @@ fn sample_history() -> Vec<Operation> {
         Op::Submit { token: text("t"), job, jid: None },
         Op::Decide { minion: text("m"), decision: text("accept"), changed: true },
         Op::MineSend { minion: text("m"), counter: 3 },
-        Op::ReadJob { jid: text("1"), job: Some(seen.clone()) },
+        Op::ReadJob { jid: text("1"), job: Some(observed_job.clone()) },
         Op::ReadKeys { keys: BTreeMap::from([(text("m"), text("pending"))]) },
         Op::ReadMine { minion: text("m"), consistent: false, counter: Some(u64::MAX) },
         Op::Enrol { minion: text("m"), master: text("m1") },
@@ -71,7 +71,7 @@ fn sample_history() -> Vec<Operation> {
             size: 1,
             executions: vec![Execution { minion: text("m"), start: 0, end: 1 }],
         },
-        Op::FinalJob { jid: text("1"), job: Some(seen) },
+        Op::FinalJob { jid: text("1"), job: Some(observed_job) },
         Op::FinalKeys { keys: BTreeMap::new() },
         Op::FinalMine { counters: BTreeMap::from([(text("m"), 3)]) },
     ];
@@ -112,10 +112,10 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
             .expect("a process");
 
         if line.contains(":type :invoke") {
-            assert!(!retired.contains(process), "{process} goes on after an unknown outcome");
+            assert!(!retired.contains(process), "{process} is reused after an unknown outcome");
             assert!(busy.insert(process), "{process} does two things at a time");
         } else {
-            assert!(busy.remove(process), "{process} ends what it did not begin");
+            assert!(busy.remove(process), "{process} has a completion without an invocation");
             if line.contains(":type :info") {
                 retired.insert(process);
             }
@@ -130,6 +130,10 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
     assert_eq!(counts, [23, 1, 5]);
 }
 
+/// Checks that `adya`, an independent checker of Jepsen histories, can read our EDN output and
+/// detect a lost append in it.
+///
+/// `operation` takes the client's name, the operation, and its start and end times.
 #[test]
 fn a_third_party_jepsen_checker_can_judge_list_appends() {
     let lists = |a: &[u64], b: &[u64]| {

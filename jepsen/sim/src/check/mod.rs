@@ -149,13 +149,16 @@ pub enum Violation {
         /// The masters whose disks were used.
         masters: BTreeSet<String>,
     },
-    /// A revision of files breaks promise P12, as the text describes.
+    /// A problem with pushed files, such as a revision that is partly written or on too few
+    /// masters. Holds a description.
     Files(String),
     /// The run did too little to prove anything, for the reason that the text gives.
     Empty(String),
 }
 
 impl fmt::Display for Violation {
+    /// Describes the violation in one line. A prefix such as "P2" is the number of the guarantee
+    /// that was broken.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lost { what, master } => {
@@ -202,8 +205,11 @@ impl fmt::Display for Violation {
                      committed"
                 )
             }
-            Self::UnsupportedLevel { master, supported: knows, current: stands } => {
-                write!(f, "{master} votes at feature level {stands}, and its version knows {knows}")
+            Self::UnsupportedLevel { master, supported, current } => {
+                write!(
+                    f,
+                    "{master} votes at feature level {current}, and its version knows {supported}"
+                )
             }
             Self::KeyStolen { masters } => {
                 write!(f, "P10: the disks of {masters:?} make up the key of the CA")
@@ -241,19 +247,20 @@ struct HistoryIndex<'a> {
 }
 
 impl<'a> HistoryIndex<'a> {
-    /// Indexes `history` in one pass.
+    /// Indexes the `history` of a simulation run in one pass, for the checks. `process` is the
+    /// minion, master or client that recorded an operation.
     fn of(history: &'a [Operation]) -> Self {
-        let mut facts = Self::default();
+        let mut index = Self::default();
         for operation in history {
             let process = &operation.process;
             match &operation.op {
-                Op::Accept { minion } if operation.ok => drop(facts.accepted.insert(minion)),
+                Op::Accept { minion } if operation.ok => drop(index.accepted.insert(minion)),
                 // In the simulation a rejection is final, but it may follow an acceptance.
                 Op::Reject { minion } if operation.ok => {
-                    facts.accepted.remove(minion);
-                    facts.rejected.insert(minion);
+                    index.accepted.remove(minion);
+                    index.rejected.insert(minion);
                 }
-                Op::Begin { masters } => facts.masters.clone_from(masters),
+                Op::Begin { masters } => index.masters.clone_from(masters),
                 Op::Accept { .. }
                 | Op::Reject { .. }
                 | Op::Phase { .. }
@@ -261,76 +268,81 @@ impl<'a> HistoryIndex<'a> {
                 | Op::Mine { .. } => {}
                 Op::Push { .. } => {}
                 Op::Submit { request, minions, jid } => {
-                    facts.submits.push((operation, request, minions, jid.as_ref()));
+                    index.submits.push((operation, request, minions, jid.as_ref()));
                 }
+
+                // A minion started the job. Its execution stays open until the matching `End`.
                 Op::Start { jid } => {
-                    *facts.starts.entry((process, jid)).or_default() += 1;
+                    *index.starts.entry((process, jid)).or_default() += 1;
                     let execution = Execution {
                         minion: process.clone(),
                         start: operation.begun_ns,
                         end: u64::MAX,
                     };
-                    facts.executions.entry(jid).or_default().push(execution);
+                    index.executions.entry(jid).or_default().push(execution);
                 }
                 Op::End { jid } => {
-                    let executions = facts.executions.entry(jid).or_default();
+                    let executions = index.executions.entry(jid).or_default();
                     if let Some(execution) =
                         executions.iter_mut().rfind(|execution| execution.minion == *process)
                     {
                         execution.end = operation.begun_ns;
                     }
                 }
+
+                // The fault "rot NAME" corrupts the disk of NAME.
                 Op::Fault { fault } => {
-                    facts.faults += 1;
-                    facts.corrupted.extend(fault.strip_prefix("rot "));
+                    index.faults += 1;
+                    index.corrupted.extend(fault.strip_prefix("rot "));
                 }
-                Op::Lead { master } => drop(facts.leaders.insert(master)),
+                Op::Lead { master } => drop(index.leaders.insert(master)),
+                // The remaining operations record what each master holds at the end.
                 Op::ReadJob { jid, job } => {
-                    facts.jobs.entry(jid).or_default().insert(process, job);
+                    index.jobs.entry(jid).or_default().insert(process, job);
                 }
-                Op::ReadKeys { keys } => drop(facts.keys.insert(process, keys)),
-                Op::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
+                Op::ReadKeys { keys } => drop(index.keys.insert(process, keys)),
+                Op::ReadDigest { digest } => drop(index.digests.insert(process, digest)),
             }
         }
 
-        facts
+        index
     }
 }
 
 /// Checks a finished history and returns all violations, sorted. The result is empty if the run
 /// kept every promise and did enough to count as a test.
 pub fn check(history: &[Operation]) -> Vec<Violation> {
-    let facts = HistoryIndex::of(history);
+    let index = HistoryIndex::of(history);
     let mut violations = BTreeSet::new();
-    check_not_vacuous(&facts, &mut violations);
-    check_submits(&facts, &mut violations);
+    check_not_vacuous(&index, &mut violations);
+    check_submits(&index, &mut violations);
     check_order(history, &mut violations);
-    check_starts(&facts, &mut violations);
-    check_batches(&facts, &mut violations);
-    check_outcomes(&facts, &mut violations);
-    check_keys(&facts, &mut violations);
-    check_agreement(&facts, &mut violations);
+    check_starts(&index, &mut violations);
+    check_batches(&index, &mut violations);
+    check_outcomes(&index, &mut violations);
+    check_keys(&index, &mut violations);
+    check_agreement(&index, &mut violations);
     violations.into_iter().collect()
 }
 
 /// Checks that the run did enough to prove something: it had acknowledged submissions, a fault and
 /// a leader, and every master was read at the end.
-fn check_not_vacuous(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
-    let acknowledged = facts.submits.iter().filter(|(operation, ..)| operation.ok).count();
-    if acknowledged * 100 < facts.submits.len() * ACKNOWLEDGED_PERCENT_MIN || acknowledged == 0 {
+fn check_not_vacuous(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    let acknowledged = index.submits.iter().filter(|(operation, ..)| operation.ok).count();
+    if acknowledged * 100 < index.submits.len() * ACKNOWLEDGED_PERCENT_MIN || acknowledged == 0 {
         let cause =
-            format!("{acknowledged} of {} submissions were acknowledged", facts.submits.len());
+            format!("{acknowledged} of {} submissions were acknowledged", index.submits.len());
         violations.insert(Violation::Empty(cause));
     }
-    if facts.faults == 0 {
+    if index.faults == 0 {
         violations.insert(Violation::Empty("no fault was made".into()));
     }
-    if facts.leaders.is_empty() {
+    if index.leaders.is_empty() {
         violations.insert(Violation::Empty("no master ever led".into()));
     }
 
-    for (what, read) in [("keys", facts.keys.len()), ("digest", facts.digests.len())] {
-        let masters = facts.masters.len();
+    for (what, read) in [("keys", index.keys.len()), ("digest", index.digests.len())] {
+        let masters = index.masters.len();
         if read != masters || masters == 0 {
             violations.insert(Violation::Empty(format!(
                 "the {what} of {read} of {masters} masters were read"
@@ -341,16 +353,16 @@ fn check_not_vacuous(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violati
 
 /// Checks that every acknowledged job is on every master with the right targets, that no refused
 /// job exists, and that no request created two jobs.
-fn check_submits(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_submits(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     // Collect the jobs that the masters have for each request.
     let mut by_request: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
-    for (jid, masters) in &facts.jobs {
+    for (jid, masters) in &index.jobs {
         for job in masters.values() {
             by_request.entry(&job.request).or_default().insert((*jid).clone());
         }
     }
 
-    for (operation, request, minions, jid) in &facts.submits {
+    for (operation, request, minions, jid) in &index.submits {
         let mut jids = by_request.get(request).cloned().unwrap_or_default();
 
         // A failure with an end time is definite. Without one, the outcome is unknown.
@@ -360,10 +372,11 @@ fn check_submits(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>)
                 .insert(Violation::RefusedRan { request: (*request).clone(), jid: jid.clone() });
         }
 
+        // An acknowledged job must be on every master, with the submitted targets.
         if operation.ok {
             jids.extend(jid.cloned());
-            for master in &facts.masters {
-                let stored = jid.and_then(|jid| facts.jobs.get(jid));
+            for master in &index.masters {
+                let stored = jid.and_then(|jid| index.jobs.get(jid));
                 let master = master.clone();
                 let stored = stored.and_then(|masters| masters.get(&master));
                 match stored {
@@ -429,24 +442,24 @@ fn check_order(history: &[Operation], violations: &mut BTreeSet<Violation>) {
 }
 
 /// Checks that no minion started a job twice, or started a job that no master has.
-fn check_starts(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
-    for ((minion, jid), times) in &facts.starts {
+fn check_starts(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    for ((minion, jid), times) in &index.starts {
         let minion = (*minion).clone();
         let jid = (*jid).clone();
         if *times > 1 {
             violations.insert(Violation::StartedTwice { minion: minion.clone(), jid: jid.clone() });
         }
-        if !facts.jobs.contains_key(&jid) {
+        if !index.jobs.contains_key(&jid) {
             violations.insert(Violation::StartedUnknown { minion, jid });
         }
     }
 }
 
 /// Checks that no batched job ran on more minions at once than its batch size allows.
-fn check_batches(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
-    for (jid, executions) in &facts.executions {
+fn check_batches(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    for (jid, executions) in &index.executions {
         let size =
-            facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
+            index.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
         if let Some(size) = size
             && let Err(overlap) = overlap::check(jid, size, executions)
         {
@@ -458,8 +471,11 @@ fn check_batches(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>)
 /// Checks, on every master, that each job is done and that each targeted minion ended in a state
 /// consistent with its starts and returns. Minions with corrupted disks are allowed some
 /// exceptions.
-fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
-    for (jid, masters) in &facts.jobs {
+///
+/// A pure job runs a function without side effects. It may run more than once, and its starts need
+/// not be recorded.
+fn check_outcomes(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    for (jid, masters) in &index.jobs {
         for job in masters.values() {
             let mut report = |minion: &String, cause: String| {
                 violations.insert(Violation::Outcome {
@@ -471,14 +487,14 @@ fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
 
             // A minion with a corrupted disk may keep the job from finishing.
             let waits_on_corrupted = |(minion, state): (&String, &String)| {
-                state == "waiting" && facts.corrupted.contains(minion.as_str())
+                state == "waiting" && index.corrupted.contains(minion.as_str())
             };
 
             // A batch pauses when it loses a minion that may be running, and no simulated operator
             // resumes it.
             let paused_by_corrupted = |(minion, state): (&String, &String)| {
                 let was_lost = state == "unreachable" || job.returns.contains_key(minion);
-                job.paused && was_lost && facts.corrupted.contains(minion.as_str())
+                job.paused && was_lost && index.corrupted.contains(minion.as_str())
             };
             let is_blocked_by_corruption = job.progress.iter().any(waits_on_corrupted)
                 || job.progress.iter().any(paused_by_corrupted);
@@ -499,7 +515,7 @@ fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
             // Each minion's final state must match its starts and returns.
             for (minion, state) in &job.progress {
                 let returned = job.returns.contains_key(minion);
-                let started = facts.starts.contains_key(&(minion, *jid));
+                let started = index.starts.contains_key(&(minion, *jid));
                 match state.as_str() {
                     "returned" | "failed" if !returned => {
                         report(minion, format!("it is {state} without a return"))
@@ -514,12 +530,12 @@ fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
                     // Only a job that never started may expire. A minion that started the job had
                     // accepted it, and its return replaces any state that the masters assumed.
                     "expired" if job.may_expire && !started && !returned => {}
-                    // A minion that lost its journal is a new incarnation. Masters do not request
-                    // the old incarnation's returns from it.
-                    "unreachable" if facts.corrupted.contains(minion.as_str()) => {}
+                    // A minion that lost its journal counts as a new installation (incarnation).
+                    // Masters do not request the old one's returns from it.
+                    "unreachable" if index.corrupted.contains(minion.as_str()) => {}
                     // Such a minion also accepts no job older than the first keepalive that gave it
                     // the time. That job waits until its time to live ends.
-                    "waiting" if facts.corrupted.contains(minion.as_str()) => {}
+                    "waiting" if index.corrupted.contains(minion.as_str()) => {}
                     // The rest of a batch stays queued while such a minion occupies a slot.
                     "held" if is_blocked_by_corruption => {}
                     other => report(minion, format!("at the end it is {other}")),
@@ -533,7 +549,7 @@ fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
             // A minion reports a corrupted outcome as interrupted. That may conflict with the
             // original outcome if it was already recorded.
             let targets_corrupted_minion =
-                job.expected.iter().any(|minion| facts.corrupted.contains(minion.as_str()));
+                job.expected.iter().any(|minion| index.corrupted.contains(minion.as_str()));
             if job.conflicts > 0 && !job.pure && !targets_corrupted_minion {
                 report(
                     &"some".into(),
@@ -545,11 +561,11 @@ fn check_outcomes(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>
 }
 
 /// Checks that every acknowledged acceptance or rejection of a key is on every master.
-fn check_keys(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
-    for (master, keys) in &facts.keys {
+fn check_keys(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+    for (master, keys) in &index.keys {
         let decisions = [
-            (&facts.accepted, "accepted", "acceptance"),
-            (&facts.rejected, "rejected", "rejection"),
+            (&index.accepted, "accepted", "acceptance"),
+            (&index.rejected, "rejected", "rejection"),
         ];
 
         for (minions, expected, decision) in decisions {
@@ -565,15 +581,15 @@ fn check_keys(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
 
 /// Checks that all masters ended with the same jobs, the same keys and the same digest of their
 /// rows.
-fn check_agreement(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
+fn check_agreement(index: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation>) {
     let mut compare = |what: String, values: BTreeSet<String>, masters: String| {
         if values.len() > 1 {
             violations.insert(Violation::Differs { what, masters });
         }
     };
 
-    for (jid, masters) in &facts.jobs {
-        let missing = facts.masters.len().saturating_sub(masters.len());
+    for (jid, masters) in &index.jobs {
+        let missing = index.masters.len().saturating_sub(masters.len());
         let mut values: BTreeSet<String> = masters.values().map(|job| format!("{job:?}")).collect();
         if missing > 0 {
             values.insert(format!("missing on {missing}"));
@@ -583,11 +599,11 @@ fn check_agreement(facts: &HistoryIndex<'_>, violations: &mut BTreeSet<Violation
 
     compare(
         "keys".into(),
-        facts.keys.values().map(|keys| format!("{keys:?}")).collect(),
-        format!("{:?}", facts.keys),
+        index.keys.values().map(|keys| format!("{keys:?}")).collect(),
+        format!("{:?}", index.keys),
     );
-    let digests = facts.digests.values().map(|digest| (*digest).clone()).collect();
-    compare("their rows".into(), digests, format!("{:?}", facts.digests));
+    let digests = index.digests.values().map(|digest| (*digest).clone()).collect();
+    compare("their rows".into(), digests, format!("{:?}", index.digests));
 }
 
 #[cfg(test)]

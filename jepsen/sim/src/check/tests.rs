@@ -30,7 +30,8 @@ fn job(request: &str) -> ObservedJob {
     }
 }
 
-/// Returns the submission of a job for both minions. It counts as acknowledged if `jid` is given.
+/// Returns the submission of a job for both minions. It counts as acknowledged if `jid` is given,
+/// and `revision` is the log index at which it was committed.
 fn submit(
     request: &str,
     jid: Option<&str>,
@@ -47,6 +48,8 @@ fn submit(
 fn valid_history() -> Vec<Operation> {
     let history = History::default();
     let at = Duration::from_nanos;
+
+    // The last two arguments of `note` are the log index and the time.
     history.note("simulation", Op::Begin { masters: names(&["m1", "m2", "m3"]) }, 0, at(0));
     history.note("m1", Op::Lead { master: "m1".into() }, 0, at(1));
     history.note("operator-1", Op::Accept { minion: "minion-1".into() }, 3, at(2));
@@ -89,7 +92,10 @@ fn change_jobs(history: &mut [Operation], mut change: impl FnMut(&mut ObservedJo
 
 /// Returns the index of the first operation that satisfies `predicate`.
 fn position(history: &[Operation], predicate: impl Fn(&Op) -> bool) -> usize {
-    history.iter().position(|operation| predicate(&operation.op)).expect("it is there")
+    history
+        .iter()
+        .position(|operation| predicate(&operation.op))
+        .expect("the history has such an operation")
 }
 
 #[test]
@@ -166,6 +172,10 @@ fn a_refused_job_that_ran_is_found_and_an_unknown_outcome_is_allowed() {
     assert_eq!(check(&history), [], "its outcome is unknown, and that is allowed");
 }
 
+/// Checks that the history checker reports each way in which a job's final state can be wrong.
+///
+/// `assert_violation` applies its closure to a valid history, and expects a violation that contains
+/// the given text. `change_jobs` alters the job in each read of it.
 #[test]
 fn an_inconsistent_outcome_is_found() {
     assert_violation("at the end it is waiting", |history| {
@@ -197,10 +207,10 @@ fn an_inconsistent_outcome_is_found() {
     let mut unstarted = valid_history();
     unstarted.retain(|operation| operation.process != "minion-2");
     expire_minion_2(&mut unstarted, false);
-    assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
+    assert_eq!(check(&unstarted).len(), 1, "a job with a long time to live must not expire");
 
     expire_minion_2(&mut unstarted, true);
-    assert_eq!(check(&unstarted), [], "no master offered it in time");
+    assert_eq!(check(&unstarted), [], "an unstarted job with a short time to live may expire");
 
     // The job's targets must be those that were submitted.
     assert_violation("which has", |history| {
@@ -208,6 +218,8 @@ fn an_inconsistent_outcome_is_found() {
     });
 }
 
+/// Checks that disk corruption (the fault "rot") excuses a lost return only on the minion that it
+/// hit. A conflict is a second return that contradicts the recorded one.
 #[test]
 fn only_a_minion_with_a_corrupted_disk_may_lose_a_return() {
     let lose_return = |history: &mut Vec<Operation>| {
@@ -241,7 +253,7 @@ fn only_a_minion_with_a_corrupted_disk_may_lose_a_return() {
     corrupted.push(corrupted[start].clone());
     assert!(
         matches!(check(&corrupted).as_slice(), [Violation::StartedTwice { .. }]),
-        "not even with a rotten journal"
+        "a corrupted journal does not excuse a second start"
     );
 }
 
@@ -264,13 +276,17 @@ fn masters_that_disagree_are_found() {
     });
 }
 
+/// Checks that a write must get a higher Raft log index (`revision`) than every write that was
+/// acknowledged before it began.
 #[test]
 fn writes_out_of_order_are_found() {
     // Add a valid second job, submitted after the first (log index 5) was acknowledged.
     let mut history = valid_history();
     let second = "20261123000000000201";
-    history.push(submit("r2", Some(second), 7, 30, 40));
+    let (log_index, begun_ns, ended_ns) = (7, 30, 40);
+    history.push(submit("r2", Some(second), log_index, begun_ns, ended_ns));
 
+    // Add the second job to the reads of every master.
     for operation in history.clone() {
         if let Op::ReadJob { .. } = &operation.op {
             let op = Op::ReadJob { jid: second.into(), job: job("r2") };
@@ -278,6 +294,7 @@ fn writes_out_of_order_are_found() {
         }
     }
 
+    // Both minions start the second job.
     for minion in ["minion-1", "minion-2"] {
         let started = position(&history, |op| matches!(op, Op::Start { .. }));
         let op = Op::Start { jid: second.into() };
@@ -287,10 +304,13 @@ fn writes_out_of_order_are_found() {
     assert_eq!(check(&history), []);
 
     // Giving the second job a lower log index is a violation.
-    let at = history.iter().position(|operation| operation.revision == 7).expect("it is there");
+    let at = history
+        .iter()
+        .position(|operation| operation.revision == 7)
+        .expect("the history has such an operation");
     history[at].revision = 4;
-    let found = check(&history);
-    assert!(matches!(found.as_slice(), [Violation::OutOfOrder { .. }]), "{found:?}");
+    let violations = check(&history);
+    assert!(matches!(violations.as_slice(), [Violation::OutOfOrder { .. }]), "{violations:?}");
 
     // The order is allowed if the two submissions overlapped in time.
     history[at].begun_ns = 15;

@@ -23,8 +23,8 @@ pub(super) struct PlantedArgs {
 }
 
 impl PlantedArgs {
-    /// Searches for each bug and prints its row of the table in RESULTS.md. The exit code is 1 if
-    /// any bug was not caught.
+    /// Switches on each known bug in turn, runs simulations until one detects it, and prints its
+    /// row of the table in RESULTS.md. The exit code is 1 if any bug was not caught.
     ///
     /// Fails if a bug's name is unknown or a child process cannot be run.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {

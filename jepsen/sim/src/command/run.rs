@@ -110,17 +110,17 @@ impl RunArgs {
     /// Prints the result of one seed. If it failed, also prints the command that replays it and
     /// appends it to the seeds file.
     fn report(&self, outcome: &SimOutcome) -> anyhow::Result<()> {
-        let SimOutcome { options, operations, violations: broken, .. } = outcome;
+        let SimOutcome { options, operations, violations, .. } = outcome;
         let shape = ClusterShape::of(options.nemesis, options.seed);
         let seconds = outcome.simulated.as_secs();
         println!(
             "seed {} ({shape}): {operations} operations in {seconds} simulated seconds, \
              {} violations",
             options.seed,
-            broken.len()
+            violations.len()
         );
 
-        if broken.is_empty() {
+        if violations.is_empty() {
             return Ok(());
         }
 

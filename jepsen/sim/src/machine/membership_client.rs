@@ -28,14 +28,14 @@ pub enum MembershipTask {
         index: usize,
         /// The master's former id.
         former_id: MasterId,
-        /// The master's new key.
+        /// The master's new identity key.
         identity: Box<Identity>,
     },
     /// Obtains a join token, and then joins a master as a new member.
     Join {
         /// The master's index in the simulation's list of masters.
         index: usize,
-        /// The master's new key.
+        /// The master's new identity key.
         identity: Box<Identity>,
         /// The join token and the id of the request that uses it. `None` until a token has been
         /// obtained.
@@ -47,7 +47,7 @@ pub enum MembershipTask {
 pub struct GrantedIdentity {
     /// The master's index in the simulation's list of masters.
     pub index: usize,
-    /// The master's new key.
+    /// The master's new identity key.
     pub identity: Box<Identity>,
     /// The credentials that the cluster granted.
     pub grant: Box<JoinGrant>,
@@ -58,7 +58,8 @@ pub struct GrantedIdentity {
 /// The progress of the first queued task.
 enum Phase {
     Idle,
-    /// The request was sent to `master` at time `since`, and the reply is outstanding.
+    /// The request was sent at time `since` to the master with index `master`, which had then
+    /// booted `boot` times. The reply is outstanding, and `ticket` identifies it in `requests`.
     AwaitingReply {
         requests: Rc<RequestQueue>,
         master: usize,
@@ -97,7 +98,7 @@ impl MembershipClient {
         self.tasks.push_back((random_request_id(&mut self.rng), task));
     }
 
-    /// Generates a random key for a master.
+    /// Generates a random identity key for a master.
     pub fn new_identity(&mut self) -> Identity {
         let mut seed = [0; 32];
         self.rng.fill_bytes(&mut seed);
@@ -139,13 +140,15 @@ impl MembershipClient {
             return;
         };
 
+        // A join takes two requests: the first creates a join token, and the second uses it.
+        // `index` is the position of the joining master in `masters`.
         let message = match task {
             MembershipTask::Send(build) => build(*request),
-            MembershipTask::Rejoin { index: at, former_id: gone, identity } => {
-                masters[*at].rejoin_request(*gone, identity)
+            MembershipTask::Rejoin { index, former_id, identity } => {
+                masters[*index].rejoin_request(*former_id, identity)
             }
-            MembershipTask::Join { index: at, identity, token: Some((secret, request)) } => {
-                masters[*at].join_request(identity, secret.clone(), *request)
+            MembershipTask::Join { index, identity, token: Some((secret, request)) } => {
+                masters[*index].join_request(identity, secret.clone(), *request)
             }
             MembershipTask::Join { token: None, .. } => {
                 OperatorRequest::CreateJoinToken { request: random_request_id(&mut self.rng) }
@@ -166,6 +169,8 @@ impl MembershipClient {
             return;
         };
 
+        // The ticket identifies the response. The boot count shows later whether the master has
+        // restarted in the meantime.
         let ticket = requests.send(message);
         self.phase = Phase::AwaitingReply {
             requests,
@@ -185,8 +190,8 @@ impl MembershipClient {
     /// Adapts the current task to a `failure` before it is retried.
     ///
     /// A denied join gets a new token, because unused tokens expire when a master leaves. A rejoin
-    /// becomes a join if the error demands that, which happens when the master was removed while it
-    /// was down.
+    /// becomes a join if the cluster no longer knows the former id, which happens when the master
+    /// was removed while it was down.
     fn adapt_to_failure(&mut self, failure: &ApiError) {
         if let Some((_, MembershipTask::Join { token, .. })) = self.tasks.front_mut()
             && failure.code == ApiErrorCode::Denied
@@ -194,15 +199,16 @@ impl MembershipClient {
             *token = None;
         }
 
-        let must_join = failure.message.contains("join again with a token");
+        // An unknown former id is `Denied` before the proposal, and `NotFound` in the state
+        // machine.
+        let must_join = matches!(failure.code, ApiErrorCode::Denied | ApiErrorCode::NotFound);
         if !must_join || !matches!(self.tasks.front(), Some((_, MembershipTask::Rejoin { .. }))) {
             return;
         }
-        if let Some((request, MembershipTask::Rejoin { index: at, identity, .. })) =
+        if let Some((request, MembershipTask::Rejoin { index, identity, .. })) =
             self.tasks.pop_front()
         {
-            self.tasks
-                .push_front((request, MembershipTask::Join { index: at, identity, token: None }));
+            self.tasks.push_front((request, MembershipTask::Join { index, identity, token: None }));
         }
     }
 
@@ -213,6 +219,7 @@ impl MembershipClient {
         response: OperatorResponse,
         now: Duration,
     ) -> Option<GrantedIdentity> {
+        // Decide whether a failure is retried.
         if let OperatorResponse::Failed(failure) = &response {
             let again = match failure.code {
                 ApiErrorCode::Unknown
@@ -255,13 +262,13 @@ impl MembershipClient {
         // The task is finished.
         match (self.tasks.pop_front(), response) {
             (
-                Some((_, MembershipTask::Rejoin { index: at, identity, .. })),
+                Some((_, MembershipTask::Rejoin { index, identity, .. })),
                 OperatorResponse::Joined(grant),
-            ) => Some(GrantedIdentity { index: at, identity, grant, is_new_member: false }),
+            ) => Some(GrantedIdentity { index, identity, grant, is_new_member: false }),
             (
-                Some((_, MembershipTask::Join { index: at, identity, .. })),
+                Some((_, MembershipTask::Join { index, identity, .. })),
                 OperatorResponse::Joined(grant),
-            ) => Some(GrantedIdentity { index: at, identity, grant, is_new_member: true }),
+            ) => Some(GrantedIdentity { index, identity, grant, is_new_member: true }),
             _ => None,
         }
     }

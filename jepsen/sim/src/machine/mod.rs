@@ -106,7 +106,7 @@ impl KillSwitch {
 
 /// Creates the simulated transport, clock, random source and disk for one boot of `host`.
 fn simulated_io(
-    common: &SimContext,
+    sim_context: &SimContext,
     host: Host,
     boot: u64,
     wall: &WallClock,
@@ -121,7 +121,7 @@ fn simulated_io(
     Io {
         transport: Arc::new(SimTransport::new(master, switch.connections.clone())),
         clock: Arc::new(SimClock::new(wall.clone())),
-        entropy: Arc::new(SimEntropy::new(common.seed, host.number(), boot)),
+        entropy: Arc::new(SimEntropy::new(sim_context.seed, host.number(), boot)),
         disk: Arc::new(disk.clone()),
     }
 }
@@ -170,11 +170,12 @@ pub struct Master {
     pub exit: RefCell<Option<MasterExit>>,
     /// The storage engine for the tables and the Raft log.
     pub engine: MemoryEngine,
-    /// The repository with the revisions of files.
+    /// The git repository of the file server.
     pub files: Arc<MemoryRepository>,
-    /// The repository with the revisions of pillar.
+    /// The git repository of the pillar.
     pub pillar: Arc<MemoryRepository>,
-    /// Whether a fault has destroyed revisions, until the checker of pushes has noticed.
+    /// Whether a fault has destroyed this master's pushed files. The client that checks pushes
+    /// resets it once it has noticed.
     pub lost_files: Cell<bool>,
     /// An older copy of the tables and the log, for a later rollback.
     copy: RefCell<Option<MemoryEngine>>,
@@ -186,7 +187,7 @@ impl Master {
     /// ahead.
     ///
     /// Fails if no valid configuration can be built from the host's name.
-    pub fn new(host: Host, wall_skew_micros: i64, common: SimContext) -> Result<Self, String> {
+    pub fn new(host: Host, wall_skew_micros: i64, sim_context: SimContext) -> Result<Self, String> {
         let config = Config::from_keys(MasterKeys::default(), &host.name())
             .map_err(|error| error.to_string())?;
         Ok(Self {
@@ -194,7 +195,7 @@ impl Master {
             disk: SimDisk::default(),
             config: Config { data_dir: "/simulated/master".into(), ..config },
             boots: Cell::new(0),
-            level: Cell::new(common.shape.level),
+            level: Cell::new(sim_context.shape.level),
             id: Cell::new(MasterId(0)),
             running: RefCell::new(None),
             sessions: RefCell::new(None),
@@ -206,7 +207,7 @@ impl Master {
             lost_files: Cell::new(false),
             copy: RefCell::new(None),
             wall: WallClock::ahead(wall_skew_micros),
-            common,
+            common: sim_context,
         })
     }
 
@@ -295,8 +296,8 @@ impl Master {
         credentials.store(&self.disk, &self.config.data_dir).map_err(|error| to_text(&error))
     }
 
-    /// Erases the master's log, tables, snapshots, marker file and repositories. The credentials
-    /// remain.
+    /// Erases all data of the master's store (Raft log, tables, snapshots and the store's marker
+    /// file) and its git repositories. The credentials remain.
     ///
     /// Fails if the storage engine cannot remove the data.
     pub fn wipe(&self) -> Result<(), StoreError> {
@@ -311,7 +312,8 @@ impl Master {
         self.lost_files.set(true);
     }
 
-    /// Saves a copy of the durable part of the log, tables, snapshots and marker file.
+    /// Saves a copy of the synced part of the master's storage (Raft log, tables and snapshots), so
+    /// that a later fault can roll the master back to it.
     pub fn copy_disk(&self) {
         *self.copy.borrow_mut() = Some(self.engine.copy());
     }
@@ -363,6 +365,7 @@ impl Master {
             }
         };
 
+        // Assemble the node's simulated dependencies and its configuration.
         self.id.set(credentials.master);
         let io = simulated_io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
         let dependencies = Dependencies {
@@ -411,6 +414,7 @@ impl Master {
         *self.running.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
         *self.sessions.borrow_mut() = Some(node.sessions.clone());
 
+        // This `serve` is the free function that answers the queued operator requests.
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),
             failure = node.failed() => self.exit_with(match failure {
@@ -493,7 +497,7 @@ impl Minion {
         host: Host,
         ca_fingerprint: Fingerprint,
         wall_skew_micros: i64,
-        common: SimContext,
+        sim_context: SimContext,
     ) -> Result<Self, String> {
         Ok(Self {
             host,
@@ -502,10 +506,10 @@ impl Minion {
             agent: RefCell::new(None),
             switch: RefCell::default(),
             disk: SimDisk::default(),
-            executions: Executions::new(host.name(), common.history.clone()),
+            executions: Executions::new(host.name(), sim_context.history.clone()),
             ca_fingerprint,
             wall: WallClock::ahead(wall_skew_micros),
-            common,
+            common: sim_context,
         })
     }
 
@@ -556,6 +560,8 @@ impl Minion {
         };
 
         let facts = Map::from_iter([("id".to_owned(), Value::from(self.id.as_str()))]);
+
+        // Start the agent. The executor gets its relay to the master only once the agent runs.
         let relay = Arc::new(OnceLock::new());
         let agent = loop {
             let boot = self.boots.get() + 1;

@@ -34,17 +34,18 @@ use tokio_util::sync::DropGuard;
 /// The time that a peer has to send the first message of a connection.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
 
-/// The maximum number of frames queued for one subscriber. A subscriber with a full queue is
-/// disconnected.
+/// The maximum number of published messages that are queued for one subscribed minion. A subscriber
+/// with a full queue is disconnected.
 const SUBSCRIBER_FRAMES_MAX: usize = 64;
 
 /// The maximum number of connections that wait for a call to `accept`.
 const BACKLOG_MAX: usize = 256;
 
-/// One simulated host's transport, for minion sessions, the fan-out and the mesh.
+/// One simulated host's transport, for minion sessions, the publishing of jobs (fan-out), and the
+/// connections between masters (mesh).
 #[derive(Clone)]
 pub struct SimTransport {
-    /// The id of the master on this host, which is presented on mesh connections.
+    /// The id of the master on this host, which it presents when it connects to other masters.
     master: Option<MasterId>,
     connections: Connections,
 }
@@ -125,16 +126,16 @@ impl Transport for SimTransport {
     async fn fanout(&self, bind: &Address) -> Result<Arc<dyn Fanout>, TransportError> {
         let listener = bind_port(bind).await?;
         let subscribers = Subscribers::default();
-        let shared = subscribers.clone();
+        let task_subscribers = subscribers.clone();
         let task = accept_all(listener, self.connections.clone(), move |socket, from| {
-            serve_subscriber(socket, from, shared.clone())
+            serve_subscriber(socket, from, task_subscribers.clone())
         });
         Ok(Arc::new(SimFanout { subscribers, address: bind.clone(), _task: task }))
     }
 }
 
-/// A subscriber's end of a fan-out connection. It keeps the unused writer, because dropping it
-/// would look like a close to the master.
+/// A minion's end of the connection on which its master publishes jobs. It keeps the unused writer,
+/// because dropping it would look like a close to the master.
 struct Subscription {
     reader: MessageReader,
     _writer: MessageWriter,
@@ -147,13 +148,15 @@ impl LinkReceiver for Subscription {
     }
 }
 
-/// A shared handle to the admitted and the connected subscribers of one fan-out.
+/// A shared handle to the subscribers of one master's job publisher: those that may connect and
+/// those that are connected.
 #[derive(Clone, Default)]
 struct Subscribers(Arc<Mutex<SubscriberTable>>);
 
 #[derive(Default)]
 struct SubscriberTable {
-    /// The capabilities that may still be used to subscribe, once each.
+    /// The capabilities (one-time secrets that the master gave to minions) that may still be used
+    /// to subscribe.
     admitted: BTreeSet<Capability>,
     /// The frame queue of each connected subscriber.
     subscribers: BTreeMap<Capability, mpsc::Sender<Bytes>>,
@@ -164,8 +167,9 @@ impl Subscribers {
         self.0.lock()
     }
 
-    /// Registers a subscriber and returns its queue of frames. This consumes `capability`. Returns
-    /// `None` if the capability is not admitted.
+    /// Registers a subscriber and returns its queue of published messages. This consumes
+    /// `capability`, the one-time secret with which it subscribes. Returns `None` if the master has
+    /// not admitted that secret.
     fn register(&self, capability: Capability) -> Option<mpsc::Receiver<Bytes>> {
         let mut state = self.lock();
         if !state.admitted.remove(&capability) {
@@ -181,7 +185,7 @@ impl Subscribers {
     }
 }
 
-/// A master's simulated fan-out, which publishes each frame to all subscribers.
+/// A master's simulated PUB socket, which sends each published message to all subscribers.
 struct SimFanout {
     subscribers: Subscribers,
     address: Address,
@@ -217,8 +221,8 @@ impl Fanout for SimFanout {
     }
 }
 
-/// Serves one subscriber: checks its capability, then sends it frames until the connection closes
-/// or the subscriber is removed.
+/// Serves one subscriber: checks its one-time secret (capability), then sends it the published
+/// messages until the connection closes or the subscriber is removed.
 async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscribers) {
     let (mut writer, mut reader) = halves(&socket, &from, FANOUT_FRAME_BYTES_MAX);
     let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, reader.recv()).await else { return };

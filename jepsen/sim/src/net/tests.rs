@@ -37,7 +37,7 @@ where
         client.await;
         Ok(())
     });
-    sim.run().expect("the client comes to its end");
+    sim.run().expect("the client finishes");
 }
 
 #[test]
@@ -90,11 +90,13 @@ fn masters_prove_who_they_are() {
         let wrong = MeshTransport::dial(&transport, MasterId(3), &server_address(4510)).await;
         assert!(
             matches!(wrong.err(), Some(TransportError::Protocol { .. })),
-            "another master answers there"
+            "a master with an unexpected id is refused"
         );
     });
 }
 
+/// Checks the simulated fan-out channel, on which a master broadcasts to its minions. A capability
+/// is the single-use secret that a minion needs in order to subscribe.
 #[test]
 fn a_subscriber_receives_every_frame_until_it_is_revoked() {
     let capability = Capability([1; 16]);
@@ -129,7 +131,7 @@ fn a_subscriber_receives_every_frame_until_it_is_revoked() {
             transport.subscribe(&server_address(4505), capability).await.expect("subscribed");
         assert!(
             transport.subscribe(&server_address(4505), capability).await.is_err(),
-            "it is good for one connection"
+            "a capability can be used only once"
         );
         for number in 0..10 {
             assert_eq!(frames.recv().await.expect("a frame"), vec![number]);
@@ -139,6 +141,8 @@ fn a_subscriber_receives_every_frame_until_it_is_revoked() {
     });
 }
 
+/// Checks that the simulated fan-out (broadcast) channel drops a subscriber whose queue overflows.
+/// The capability is the secret that admits the subscriber.
 #[test]
 fn a_subscriber_that_does_not_drain_is_cut_off() {
     let capability = Capability([1; 16]);
@@ -192,6 +196,8 @@ fn dialling_into_a_partition_fails_in_time() {
     });
 }
 
+/// Checks that `Connections::close_all`, which the simulator calls when it kills a machine, closes
+/// both ends of each of that machine's connections.
 #[test]
 fn a_killed_machine_closes_every_connection() {
     let server = || async {
@@ -228,8 +234,8 @@ fn a_killed_machine_closes_every_connection() {
         // Closing all connections, as a kill does, also breaks the client's own links.
         connections.close_all();
         for link in &mut links {
-            assert!(link.receiver.recv().await.is_err(), "its machine is gone");
-            assert!(link.sender.send(Bytes::new()).await.is_err(), "its machine is gone");
+            assert!(link.receiver.recv().await.is_err(), "a closed link must not receive");
+            assert!(link.sender.send(Bytes::new()).await.is_err(), "a closed link must not send");
         }
     });
 }

@@ -5,13 +5,14 @@ use rand::RngExt;
 use saltern_wire::batch::OFFER_CUTOFF_MS;
 use std::time::Duration;
 
-/// The number of faults in one round: a one-way cut, a killed leader, and two restarts of agents.
+/// The number of faults in one round of the plan for batched jobs: a one-way cut, a killed leader,
+/// and two restarts of minions.
 const FAULTS_PER_ROUND: usize = 4;
 
 impl PlanBuilder {
     /// Schedules rounds in which one minion is cut off from all masters, in one direction, for
-    /// longer than its slot in a batch is reserved. Each round also kills the leader and restarts
-    /// two agents.
+    /// longer than the masters reserve its turn (slot) in a batched job. Each round also kills the
+    /// leader and restarts two minions.
     pub(super) fn batches(&mut self, faults: usize) {
         for round in 0..faults.div_ceil(FAULTS_PER_ROUND) {
             self.wait(200..1_000);

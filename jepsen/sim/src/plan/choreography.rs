@@ -26,6 +26,8 @@ impl PlanBuilder {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
             let voter = self.rng.random_range(0..3_u8);
+
+            // Cut the two candidates apart, and keep restarting the third master.
             let [voter, a, b] = [0, 1, 2].map(|offset| Host::Master((voter + offset) % 3 + 1));
             self.push(self.now, NemesisAction::Cut(a, b));
             self.push(self.now, NemesisAction::KillVoter(voter, 3_000));
@@ -59,12 +61,12 @@ impl PlanBuilder {
         for _ in 0..faults {
             self.wait(300..1_500);
             let ms = self.rng.random_range(300..2_000_u16);
-            let act = if self.rng.random_bool(0.5) {
+            let action = if self.rng.random_bool(0.5) {
                 NemesisAction::KillLeader(ms)
             } else {
                 NemesisAction::CutLeader(ms)
             };
-            self.push(self.now, act);
+            self.push(self.now, action);
             self.now += Duration::from_millis(u64::from(ms) + 1);
         }
     }
@@ -135,19 +137,24 @@ impl PlanBuilder {
         for _ in 0..faults.div_ceil(4) {
             self.wait(500..1_500);
             let first = self.rng.random_range(0..3_u8);
-            let [copied, second, third] =
+            let [rolled_back, second, third] =
                 [0, 1, 2].map(|offset| Host::Master((first + offset) % 3 + 1));
 
             // Choose what happens to the other masters when the copy is made, when the rolled-back
             // master restarts, and a few seconds after that.
             let (at_copy, at_restart, after_restart) = match self.rng.random_range(0..5_u8) {
+                // The third master stays up.
                 0 => (vec![], vec![], vec![]),
+                // The third master is down while the rolled-back one restarts.
                 1 => (vec![], vec![NemesisAction::Kill(third)], vec![NemesisAction::Start(third)]),
+                // The third master misses the entries, and at first reaches only the rolled-back
+                // one.
                 2 => (
-                    vec![NemesisAction::Cut(third, copied), NemesisAction::Cut(third, second)],
-                    vec![NemesisAction::Heal(third, copied)],
+                    vec![NemesisAction::Cut(third, rolled_back), NemesisAction::Cut(third, second)],
+                    vec![NemesisAction::Heal(third, rolled_back)],
                     vec![NemesisAction::Heal(third, second)],
                 ),
+                // The third master is down and misses the entries. Then all three start together.
                 _ => (
                     vec![NemesisAction::Kill(third)],
                     vec![
@@ -159,19 +166,19 @@ impl PlanBuilder {
                 ),
             };
 
-            self.push(self.now, NemesisAction::CopyDisk(copied));
-            at_copy.into_iter().for_each(|act| self.push(self.now, act));
+            self.push(self.now, NemesisAction::CopyDisk(rolled_back));
+            at_copy.into_iter().for_each(|action| self.push(self.now, action));
             self.now += Duration::from_secs(12);
-            self.push(self.now, NemesisAction::Kill(copied));
-            self.push(self.now, NemesisAction::RestoreDisk(copied));
+            self.push(self.now, NemesisAction::Kill(rolled_back));
+            self.push(self.now, NemesisAction::RestoreDisk(rolled_back));
 
             // Wait long enough for an election, so that the master that goes down next is not the
             // only one with the acknowledged entries.
             self.wait(1_500..2_000);
-            at_restart.into_iter().for_each(|act| self.push(self.now, act));
-            self.push(self.now, NemesisAction::Start(copied));
+            at_restart.into_iter().for_each(|action| self.push(self.now, action));
+            self.push(self.now, NemesisAction::Start(rolled_back));
             self.wait(3_000..4_000);
-            after_restart.into_iter().for_each(|act| self.push(self.now, act));
+            after_restart.into_iter().for_each(|action| self.push(self.now, action));
             self.now += Duration::from_secs(2);
         }
     }

@@ -6,7 +6,8 @@ use rand::RngExt;
 use std::time::Duration;
 
 impl PlanBuilder {
-    /// Schedules `faults` basic faults. The one in the middle is a power cut of all masters.
+    /// Schedules `faults` faults in which a machine goes down or a link breaks. The one in the
+    /// middle is a power cut of all masters.
     pub(super) fn classic(&mut self, faults: usize) {
         for number in 0..faults {
             self.now += Duration::from_millis(self.rng.random_range(100..1_200));
@@ -22,6 +23,8 @@ impl PlanBuilder {
     /// masters or between a master and a minion.
     pub(super) fn basic_fault(&mut self) {
         match self.rng.random_range(0..10_u8) {
+            // A master goes down. `reserve` returns a span of time in which its target has no other
+            // fault. Its number bounds the length of the span, in milliseconds.
             0..=2 => {
                 let host = self.random_master();
                 let (begin, end) = self.reserve(FaultTarget::Masters, 4_000);
@@ -29,6 +32,8 @@ impl PlanBuilder {
                 self.push(begin, down);
                 self.push(end, NemesisAction::Start(host));
             }
+
+            // A minion goes down.
             3..=4 => {
                 let number = self.random_minion();
                 let (begin, end) = self.reserve(FaultTarget::Minion(number), 3_000);
@@ -36,6 +41,8 @@ impl PlanBuilder {
                 self.push(begin, down);
                 self.push(end, NemesisAction::Start(Host::Minion(number)));
             }
+
+            // The link between two different masters breaks.
             5..=7 if self.shape.masters > 1 => {
                 let a = self.random_master();
                 let b = loop {
@@ -46,6 +53,8 @@ impl PlanBuilder {
                 };
                 self.link_fault(a, b);
             }
+
+            // The link between a master and a minion breaks.
             _ => {
                 let a = self.random_master();
                 let b = Host::Minion(self.random_minion());
@@ -57,12 +66,12 @@ impl PlanBuilder {
     /// Schedules a cut, a stall or a one-way cut of the link between `a` and `b`, and its healing.
     fn link_fault(&mut self, a: Host, b: Host) {
         let (begin, end) = self.reserve(FaultTarget::Link(a.min(b), a.max(b)), 6_000);
-        let act = match self.rng.random_range(0..4_u8) {
+        let action = match self.rng.random_range(0..4_u8) {
             0 | 1 => NemesisAction::Cut(a, b),
             2 => NemesisAction::Stall(a, b),
             _ => NemesisAction::CutOneWay(a, b),
         };
-        self.push(begin, act);
+        self.push(begin, action);
         self.push(end, NemesisAction::Heal(a, b));
     }
 

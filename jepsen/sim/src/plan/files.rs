@@ -4,7 +4,8 @@ use super::{Host, NemesisAction, PlanBuilder};
 use rand::RngExt;
 use std::time::Duration;
 
-/// The time that a master gets to fetch all revisions again. No other disk is lost meanwhile.
+/// The time that a master gets to fetch all pushed files again after losing them. No other disk is
+/// lost meanwhile.
 const REPAIR: Duration = Duration::from_secs(8);
 
 impl PlanBuilder {
@@ -51,12 +52,12 @@ impl PlanBuilder {
         self.now = end;
     }
 
-    /// Schedules `actions` that destroy one master's copy of the revisions, with no other fault at
-    /// the same time. They run right after earlier faults have healed, so some master may still
+    /// Schedules `actions` that destroy one master's copy of the pushed files, with no other fault
+    /// at the same time. They run right after earlier faults have healed, so some master may still
     /// lag.
     fn run_exclusively(&mut self, actions: &[NemesisAction]) {
         self.wait_until_healed();
-        actions.iter().for_each(|act| self.push(self.now, *act));
+        actions.iter().for_each(|action| self.push(self.now, *action));
         self.now += REPAIR;
     }
 

@@ -33,8 +33,8 @@ use std::time::Duration;
 /// The default number of faults in a plan.
 pub const FAULTS_DEFAULT: usize = 16;
 
-/// The ChaCha stream of the plan, which makes its random numbers independent of other uses of the
-/// seed.
+/// The number of the ChaCha random stream from which the fault plan is drawn. A stream of its own
+/// makes the plan independent of other uses of the seed.
 const STREAM: u64 = 1;
 
 /// The name of a simulated machine.
@@ -76,7 +76,7 @@ pub enum Nemesis {
     /// Kills, power cuts and broken links, on three masters and four minions.
     #[default]
     Classic,
-    /// Most kinds of faults, in a cluster of random shape.
+    /// Most kinds of faults, in a cluster of random size and configuration.
     Wide,
     /// All masters lose power, repeatedly.
     Power,
@@ -110,8 +110,8 @@ pub enum Nemesis {
     Files,
     /// Minions run states under the faults of `Files`, while new files and pillar are pushed.
     Runs,
-    /// Minions are cut off in one direction for longer than their slot in a batch is reserved,
-    /// while leaders and agents are killed.
+    /// Minions are cut off in one direction for so long that their permission to run a batched job
+    /// times out, while leaders and minion processes are killed.
     Batches,
 }
 
@@ -237,6 +237,7 @@ pub enum NemesisAction {
 }
 
 impl fmt::Display for NemesisAction {
+    /// Writes the action as it is recorded in a history. Checkers match on some of these texts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(host) => write!(f, "kill {host}"),
@@ -293,8 +294,8 @@ pub struct FaultPlan {
 }
 
 impl FaultPlan {
-    /// Generates the plan for `seed`, with about `faults` faults of the kind `nemesis`, for a
-    /// cluster of the given `shape`.
+    /// Generates the schedule of faults for `seed`, for a cluster of the given `shape`. `nemesis`
+    /// selects the family of faults, and `faults` is their approximate number.
     pub fn new(nemesis: Nemesis, shape: &ClusterShape, seed: u64, faults: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
@@ -319,6 +320,7 @@ impl FaultPlan {
             Nemesis::Minions => builder.minion_power(faults),
             Nemesis::Clocks => builder.clocks(faults),
             Nemesis::Snapshots => builder.snapshots(faults),
+            // Damage the disks of masters, by flipping a bit (rot) or by erasing them (wipe).
             Nemesis::Rot => builder.damaged_majorities(faults, NemesisAction::Rot),
             Nemesis::Wipe => builder.damaged_majorities(faults, NemesisAction::Wipe),
             Nemesis::Revocations => builder.revocations(faults),
@@ -411,8 +413,8 @@ impl PlanBuilder {
         (begin, end)
     }
 
-    fn push(&mut self, at: Duration, act: NemesisAction) {
-        self.steps.push(Step { at, action: act });
+    fn push(&mut self, at: Duration, action: NemesisAction) {
+        self.steps.push(Step { at, action });
     }
 
     /// Returns an action that takes `host` down: a kill (60 %) or a power loss.

@@ -14,8 +14,8 @@ use saltern_wire::profile::Profile;
 use std::fmt;
 use std::time::Duration;
 
-/// The ChaCha stream of the shape, which makes its random numbers independent of other uses of the
-/// seed.
+/// The number of the ChaCha random stream from which a cluster's size and configuration are drawn.
+/// A stream of its own makes them independent of other uses of the seed.
 const STREAM: u64 = 1_000;
 
 /// The ChaCha stream for the settings that only [`Nemesis::Full`] has. It is separate so that
@@ -25,8 +25,9 @@ const STREAM_OF_FULL: u64 = 1_001;
 /// The simulated duration of one step in a small cluster. turmoil counts in milliseconds.
 const STEP: Duration = Duration::from_millis(1);
 
-/// The number of machines for which a step grows by another [`STEP`]. Each step visits every pair
-/// of machines, so a large cluster would take minutes with short steps.
+/// The number of machines per [`STEP`] of a simulation step's duration, so 32 machines take steps
+/// twice as long as 16. Each step visits every pair of machines, so a large cluster would take
+/// minutes with short steps.
 const STEP_MACHINES: usize = 16;
 
 /// The size, configuration and workload of a simulated cluster.
@@ -51,7 +52,8 @@ pub struct ClusterShape {
     pub operators: u8,
     /// Whether some jobs are batches.
     pub batches: bool,
-    /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
+    /// Whether most jobs are batches in which a minion's slot (its permission to run) times out
+    /// before some of the jobs finish.
     pub short_slots: bool,
     /// Whether mine values are written and read.
     pub mine: bool,
@@ -95,7 +97,8 @@ impl ClusterShape {
         }
     }
 
-    /// Returns the cluster's shape for `nemesis` and `seed`.
+    /// Returns the simulated cluster's shape (its size, settings and workloads) that suits the
+    /// family of faults `nemesis`. Some families vary the shape with `seed`.
     pub fn of(nemesis: Nemesis, seed: u64) -> Self {
         let small = Self { minions: 3, torn_writes: true, ..Self::classic() };
         match nemesis {
@@ -103,6 +106,7 @@ impl ClusterShape {
             Nemesis::Wide => Self::wide(seed),
             Nemesis::Full => Self::full(seed),
             Nemesis::Clocks => Self { mine: true, ..small },
+            // Snapshot often and keep little of the log, so that a lagging master needs a snapshot.
             Nemesis::Snapshots => Self {
                 has_rejected_minion: true,
                 snapshot_entries: 40,
@@ -184,8 +188,9 @@ impl ClusterShape {
         }
     }
 
-    /// Draws a shape like [`Self::wide`]. In addition, half of the clusters start at an old feature
-    /// level, and half get duplicated requests.
+    /// Draws a cluster of random size and configuration from `seed`, as [`Self::wide`] does. In
+    /// addition, half of the clusters start at an old feature level, and in half of them operators
+    /// send some requests to two masters at once.
     fn full(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM_OF_FULL);

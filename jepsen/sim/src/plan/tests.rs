@@ -45,8 +45,13 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
                 );
             }
             NemesisAction::Heal(a, b) => {
-                assert!(broken_links.remove(&(a.min(b), a.max(b))), "{a} {b} is whole")
+                assert!(
+                    broken_links.remove(&(a.min(b), a.max(b))),
+                    "the link {a} {b} is not broken"
+                )
             }
+
+            // These actions change a host's disk or software, so the host must be down.
             NemesisAction::Rot(host)
             | NemesisAction::Wipe(host)
             | NemesisAction::Upgrade(host)
@@ -58,8 +63,10 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
                 assert!(failing_disks.insert(host), "the disk of {host} fails already");
             }
             NemesisAction::HealDisk(host) => {
-                assert!(failing_disks.remove(&host), "the disk of {host} is well")
+                assert!(failing_disks.remove(&host), "the disk of {host} is not failing")
             }
+
+            // These actions need no later step that undoes them.
             NemesisAction::KillLeader(_)
             | NemesisAction::KillVoter(..)
             | NemesisAction::CutLeader(_)
@@ -83,11 +90,16 @@ fn check_plan(plan: &FaultPlan) -> Vec<Duration> {
 
     assert!(
         down.is_empty() && broken_links.is_empty() && failing_disks.is_empty(),
-        "everything is mended at the end"
+        "every fault is healed by the end of the plan"
     );
     overlaps
 }
 
+/// Checks that generated fault plans take masters down one at a time. The exception is the plan's
+/// single power cut, which hits all masters at once.
+///
+/// `plan` takes the family of faults, the seed and the number of faults. `check_plan` returns the
+/// times at which a master went down while another one was already down.
 #[test]
 fn only_one_master_is_down_at_a_time_except_in_the_power_cut() {
     for seed in 0..200 {

@@ -28,8 +28,9 @@ impl PlanBuilder {
         }
     }
 
-    /// Schedules the fault that `kind` selects. `damaged` tracks whether the plan has already
-    /// damaged a master's disk, which it does at most once.
+    /// Schedules one fault of a master, a minion, a link or a clock. `kind` is a random number
+    /// below [`WIDE_FAULT_KINDS`] that selects the fault. `damaged` tracks whether the plan has
+    /// already damaged a master's disk, which it does at most once.
     pub(super) fn wide_fault(&mut self, kind: u8, damaged: &mut bool) {
         match kind {
             0..=4 => self.basic_fault(),
@@ -86,12 +87,14 @@ impl PlanBuilder {
                     _ => i != middle && j != middle && (i < middle) != (j < middle),
                 };
 
-                let subject = FaultTarget::Link(*a.min(b), *a.max(b));
-                if !cut || self.busy_until.get(&subject).is_some_and(|busy| *busy > self.now) {
+                let link = FaultTarget::Link(*a.min(b), *a.max(b));
+                if !cut || self.busy_until.get(&link).is_some_and(|busy| *busy > self.now) {
                     continue;
                 }
 
-                self.busy_until.insert(subject, end + Duration::from_millis(1));
+                // Reserve the link until just after it heals, so that no other fault overlaps this
+                // one.
+                self.busy_until.insert(link, end + Duration::from_millis(1));
                 self.push(
                     self.now,
                     if one_way {
@@ -163,12 +166,12 @@ impl PlanBuilder {
         } else {
             self.random_master()
         };
-        let act = if self.rng.random_bool(0.7) {
+        let action = if self.rng.random_bool(0.7) {
             NemesisAction::StepClock(host, self.rng.random_range(-600_000..600_000))
         } else {
             NemesisAction::DriftClock(host, self.rng.random_range(-100..100))
         };
-        self.push(self.now, act);
+        self.push(self.now, action);
     }
 
     /// Schedules a change of a random master's role (drain or demote), and its reversal.

@@ -30,8 +30,8 @@ const RESTART_DELAY: Duration = Duration::from_millis(300);
 /// milliseconds.
 const VOTER_CUT_MS: u64 = 800;
 
-/// The number of newest log entries among which a bit is flipped. These are the entries that only
-/// one other master may have acknowledged.
+/// The number of newest Raft log entries from which the disk corruption fault picks one to flip a
+/// bit in. These are the entries that possibly only one other master has acknowledged.
 const ROT_BACK_MAX: usize = 12;
 
 impl Simulation {
@@ -52,28 +52,36 @@ impl Simulation {
             | NemesisAction::CutOneWay(a, b)
             | NemesisAction::Slow(a, b, _) => self.cut(a, b, act),
             NemesisAction::Heal(a, b) => self.heal(a, b),
+            // Kill the current leader, and restart it after `ms`.
             NemesisAction::KillLeader(ms) => {
                 if let Some(host) = self.leader() {
                     self.kill(host)?;
                     self.schedule(u64::from(ms), NemesisAction::Start(host));
                 }
             }
+
+            // For the next `ms`, kill this master as soon as it casts a Raft vote.
             NemesisAction::KillVoter(host, ms) => {
                 self.kill_on_vote = Some((host, self.now() + Duration::from_millis(u64::from(ms))));
             }
             NemesisAction::CutLeader(ms) => self.cut_leader(u64::from(ms)),
+            // Begin a sequence of faults that cuts a master's power right after its vote.
             NemesisAction::VoteTrap => self.start_vote_trap(),
+            // Rot corrupts stored data, and a wipe erases the disk.
             NemesisAction::Rot(host @ Host::Minion(_)) => self.rot_minion(host),
-            NemesisAction::Rot(host) => self.damage_disk(host, true)?,
-            NemesisAction::Wipe(host) => self.damage_disk(host, false)?,
+            NemesisAction::Rot(host) => self.damage_disk(host, /* flip_bit */ true)?,
+            NemesisAction::Wipe(host) => self.damage_disk(host, /* flip_bit */ false)?,
+            // A copy and a later restore roll a master's disk back in time.
             NemesisAction::CopyDisk(host) => {
                 self.master(host).iter().for_each(|(_, master)| master.copy_disk())
             }
             NemesisAction::RestoreDisk(host) => {
                 self.master(host).iter().for_each(|(_, master)| master.restore_disk_copy())
             }
-            NemesisAction::LoseFiles(host) => self.damage_files(host, false),
-            NemesisAction::RotFiles(host) => self.damage_files(host, true),
+
+            // These two damage the file server's repository.
+            NemesisAction::LoseFiles(host) => self.damage_files(host, /* corrupt_one */ false),
+            NemesisAction::RotFiles(host) => self.damage_files(host, /* corrupt_one */ true),
             NemesisAction::FailDisk(host) => self.fail_disk(host, ErrorKind::Other),
             NemesisAction::FillDisk(host) => self.fail_disk(host, ErrorKind::StorageFull),
             NemesisAction::HealDisk(host) => {
@@ -85,9 +93,12 @@ impl Simulation {
             NemesisAction::DriftClock(host, permille) => {
                 self.change_clock(host, |wall, now| wall.drift(now, i64::from(permille)))
             }
+
+            // Transfer the Raft leadership.
             NemesisAction::HandOver => self
                 .admin_client
                 .enqueue(MembershipTask::Send(Box::new(|_| OperatorRequest::HandOver))),
+            // Reject the minion's key.
             NemesisAction::Reject(host) => self.reject(host),
             NemesisAction::Drain(host) => self.change_membership(host, MemberChange::Drain),
             NemesisAction::Undrain(host) => self.change_membership(host, MemberChange::Undrain),
@@ -97,6 +108,8 @@ impl Simulation {
                 self.leaving.insert(host);
                 self.change_membership(host, MemberChange::Remove);
             }
+
+            // Give the master the newest feature level, as installing a newer release would.
             NemesisAction::Upgrade(host) => {
                 self.masters
                     .iter()
@@ -108,9 +121,9 @@ impl Simulation {
         Ok(())
     }
 
-    /// Schedules `act` to be performed in `ms` milliseconds.
-    pub(crate) fn schedule(&mut self, ms: u64, act: NemesisAction) {
-        self.pending.insert((self.now() + Duration::from_millis(ms), act));
+    /// Schedules `action` to be performed in `ms` milliseconds.
+    pub(crate) fn schedule(&mut self, ms: u64, action: NemesisAction) {
+        self.pending.insert((self.now() + Duration::from_millis(ms), action));
     }
 
     /// Does the work that follows each step: performs due actions, handles masters that exited,
@@ -122,9 +135,9 @@ impl Simulation {
         let now = self.now();
 
         // Perform the actions that are due. Restarts and heals are not recorded as faults.
-        while let Some((at, act)) = self.pending.first().copied().filter(|(at, _)| *at <= now) {
-            self.pending.remove(&(at, act));
-            match act {
+        while let Some((at, action)) = self.pending.first().copied().filter(|(at, _)| *at <= now) {
+            self.pending.remove(&(at, action));
+            match action {
                 NemesisAction::Start(host) => self.start(host),
                 NemesisAction::Heal(a, b) => self.heal(a, b),
                 other => self.perform(other)?,
@@ -153,6 +166,8 @@ impl Simulation {
             let name = master.host.name();
             self.history.note(name.clone(), Op::Rejoin { master: name }, 0, now);
             self.awaiting_id.remove(&master.host);
+
+            // `start` only boots a host that is marked as down.
             self.down.insert(master.host);
             self.start(master.host);
         }
@@ -317,7 +332,8 @@ impl Simulation {
         self.minions.iter().filter(move |minion| minion.host == host)
     }
 
-    /// Flips a random bit in the journal or the outbox of the minion `host`.
+    /// Flips a random bit in one of the files of the minion `host`: its journal of started jobs, or
+    /// its outbox of unacknowledged returns.
     fn rot_minion(&mut self, host: Host) {
         let file = self.rng.random_range(0..100);
         let bit = self.rng.random_range(0..1_000_000);
@@ -374,8 +390,8 @@ impl Simulation {
     /// masters are down, returns `true`, because one of three can be spared.
     fn can_spare(&self, id: MasterId) -> bool {
         let views = self.masters.iter().filter_map(|master| {
-            let open = master.running.borrow();
-            let (_, consensus) = open.as_ref()?;
+            let running = master.running.borrow();
+            let (_, consensus) = running.as_ref()?;
             let group = consensus.group().leader_state();
             let remaining = group.voters.iter().filter(|voter| **voter != id).count();
             Some((consensus.revision(), remaining * 2 > group.voters.len() && !group.joint))
@@ -383,9 +399,9 @@ impl Simulation {
         views.max().is_none_or(|(_, can_spare)| can_spare)
     }
 
-    /// Returns whether the cluster's membership is intact. No master may wait for a new id or have
-    /// a tampered disk, and both the master list and the Raft members must be exactly the simulated
-    /// masters.
+    /// Returns whether the cluster's membership is intact: no master is waiting for a new id or has
+    /// a disk that a fault damaged, and both the signed master list and the Raft members consist of
+    /// exactly the simulated masters.
     pub(crate) fn membership_is_intact(&self) -> bool {
         if !self.awaiting_id.is_empty() || !self.tampered.is_empty() {
             return false;
@@ -393,8 +409,8 @@ impl Simulation {
 
         let ids: BTreeSet<_> = self.masters.iter().map(|master| master.id.get()).collect();
         let views = self.masters.iter().filter_map(|master| {
-            let open = master.running.borrow();
-            let (_, consensus) = open.as_ref()?;
+            let running = master.running.borrow();
+            let (_, consensus) = running.as_ref()?;
             let listed: BTreeSet<_> = {
                 let master_list = consensus.tables().master_list()?;
                 let master_list = master_list.decode_unverified().ok()?;
@@ -416,12 +432,12 @@ impl Simulation {
         views.max().is_none_or(|(_, is_intact)| is_intact)
     }
 
-    /// Applies the fault `act` to the link between `a` and `b`. An existing fault of that link is
-    /// healed first, because healing undoes only the latest fault.
-    pub(crate) fn cut(&mut self, a: Host, b: Host, act: NemesisAction) {
+    /// Applies the fault `action` to the link between `a` and `b`. An existing fault of that link
+    /// is healed first, because healing undoes only the latest fault.
+    pub(crate) fn cut(&mut self, a: Host, b: Host, action: NemesisAction) {
         self.heal(a, b);
-        self.link_faults.insert((a.min(b), a.max(b)), act);
-        self.break_link(act);
+        self.link_faults.insert((a.min(b), a.max(b)), action);
+        self.break_link(action);
     }
 
     /// Removes the fault of the link between `a` and `b`, if it has one.
@@ -439,8 +455,8 @@ impl Simulation {
 
     /// Applies a link fault to turmoil's network. Other actions are ignored.
     #[expect(clippy::wildcard_enum_match_arm, reason = "only link faults apply here")]
-    fn break_link(&self, act: NemesisAction) {
-        match act {
+    fn break_link(&self, action: NemesisAction) {
+        match action {
             NemesisAction::Cut(a, b) => self.sim.partition(a.name(), b.name()),
             NemesisAction::Stall(a, b) => self.sim.hold(a.name(), b.name()),
             NemesisAction::CutOneWay(from, to) => self.sim.partition_oneway(from.name(), to.name()),

@@ -8,17 +8,19 @@ use rand::seq::IteratorRandom;
 use saltern_repository::Repository;
 use std::time::Duration;
 
-/// The time limit for masters to delete revisions that are no longer usable. It is long because
-/// offers of revisions must expire first, and an idle leader ticks only once a minute.
+/// The time limit for masters to delete git revisions that jobs can no longer use. It is long
+/// because announcements of pushed revisions must expire first, and an idle leader advances the
+/// cluster's clock only once a minute.
 const CLEAN_UP_MAX: Duration = Duration::from_secs(180);
 
-/// The interval between seeds that wait for the clean-up. Only one in four does, because the wait
-/// takes longer than the rest of the run.
+/// The sampling rate of the check that unused git revisions are deleted: it runs only if the seed
+/// is a multiple of this number, because waiting for the deletion takes longer than the rest of the
+/// simulation.
 const CLEAN_UP_EVERY: u64 = 4;
 
 impl Simulation {
-    /// Damages the repositories of the master `host`. Corrupts one random revision if `corrupt_one`
-    /// is true, and erases both repositories otherwise.
+    /// Damages the git repositories (files and pillar) of the master `host`. Corrupts one random
+    /// commit of its files if `corrupt_one` is true, and erases both repositories otherwise.
     pub(super) fn damage_files(&mut self, host: Host, corrupt_one: bool) {
         let Some(master) = self.masters.iter().find(|master| master.host == host) else { return };
         if !corrupt_one {
@@ -31,8 +33,9 @@ impl Simulation {
         }
     }
 
-    /// Waits until every master has exactly the usable revisions, then reads and checks them. A
-    /// timeout is recorded as a violation. Does nothing in a run without pushes.
+    /// Waits until every master stores exactly the git revisions that jobs may still use, then
+    /// reads and checks them. A timeout is recorded as a violation. Does nothing in a simulation
+    /// without pushes.
     ///
     /// Fails if a machine's software fails while waiting.
     pub(super) fn settle_files(&mut self) -> Result<(), RunError> {
@@ -40,12 +43,13 @@ impl Simulation {
             return Ok(());
         }
 
-        let is_clean = |world: &Self| world.masters.iter().all(|master| is_cleaned_up(master));
+        let is_clean =
+            |simulation: &Self| simulation.masters.iter().all(|master| is_cleaned_up(master));
         let clean =
             !self.seed.is_multiple_of(CLEAN_UP_EVERY) || self.run_until(CLEAN_UP_MAX, is_clean)?;
-        let is_settled = |world: &Self| {
-            world.masters_agree()
-                && world.pusher.iter().all(|pusher| pusher.is_settled(&world.masters))
+        let is_settled = |simulation: &Self| {
+            simulation.masters_agree()
+                && simulation.pusher.iter().all(|pusher| pusher.is_settled(&simulation.masters))
         };
         let settled = self.run_until(SETTLING_MAX, is_settled)?;
         let Some(pusher) = &mut self.pusher else { return Ok(()) };

@@ -52,7 +52,8 @@ thread_local! {
     pub(crate) static REACHED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// The time limit for the cluster to form, and for other conditions that a run cannot do without.
+/// The time limit for the cluster to form. It also limits every other wait whose timeout fails the
+/// simulation run.
 const FORMING_MAX: Duration = Duration::from_secs(60);
 
 /// The duration of the fault-free load before the first fault and after the last one has healed.
@@ -72,16 +73,17 @@ const AGREEMENT_MAX: Duration = Duration::from_secs(30);
 /// published before the crash.
 const CALM_AFTER: Duration = Duration::from_secs(3);
 
-/// The interval at which the simulated kernel writes out unsynced data. Only planted bugs leave
-/// any.
+/// The interval at which the simulated kernel writes out unsynced data. Such data exists only if a
+/// test has switched on a deliberate bug.
 const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
 
 /// The maximum number of segments in flight in one direction of a connection, and of connections
 /// that wait to be accepted. turmoil panics if it is exceeded.
 const TCP_CAPACITY: usize = 4_096;
 
-/// The first ChaCha stream of the simulation, which makes its random numbers independent of other
-/// uses of the seed. The simulated clients use higher streams.
+/// The number of the first ChaCha stream (an independent sequence of random numbers from the same
+/// seed) that the simulation uses. Lower streams are left to other uses of the seed, and the
+/// simulated clients use higher ones.
 const STREAM: u64 = 2;
 
 /// The parameters that fully determine one simulation run.
@@ -91,14 +93,15 @@ pub struct Options {
     pub seed: u64,
     /// The number of faults to inject.
     pub faults: usize,
-    /// The kind of fault plan, which also determines the shape of the cluster.
+    /// The family of faults to inject, which also determines the size and workload of the cluster.
     pub nemesis: Nemesis,
-    /// The bug to switch on in the product, if any.
+    /// The deliberate bug to switch on in the product, if any, to verify that the checkers catch
+    /// it.
     pub planted: Option<Planted>,
 }
 
 impl Options {
-    /// Returns the options for `seed` with the default number of faults and no planted bug.
+    /// Returns the options for `seed` with the default number of faults and no deliberate bug.
     pub fn new(nemesis: Nemesis, seed: u64) -> Self {
         Self { seed, faults: FAULTS_DEFAULT, nemesis, planted: None }
     }
@@ -139,55 +142,59 @@ impl fmt::Display for Run {
 /// Fails if the cluster cannot be set up, if a machine's software exits unexpectedly, if a required
 /// condition is not reached in time, or if a master cannot be read at the end.
 pub fn run(options: Options) -> Result<Run, RunError> {
+    // Enable the planted bug, if any, until the guard is dropped. Such deliberate bugs test the
+    // checkers.
     let _bug = planted::choose(options.planted);
     seed_elections(options.seed);
     let shape = ClusterShape::of(options.nemesis, options.seed);
     let plan = FaultPlan::new(options.nemesis, &shape, options.seed, options.faults);
-    let mut world = Simulation::new(options.seed, shape, &plan)?;
+    let mut simulation = Simulation::new(options.seed, shape, &plan)?;
 
     // Form the cluster, and run load without faults.
-    world.form_cluster()?;
-    world.begin_phase("quiet");
-    world.run_for(QUIET)?;
+    simulation.form_cluster()?;
+    simulation.begin_phase("quiet");
+    simulation.run_for(QUIET)?;
 
     // Perform each action of the plan at its time.
-    world.begin_phase("faults");
-    let start = world.now();
+    simulation.begin_phase("faults");
+    let start = simulation.now();
     for step in &plan.steps {
-        world.run_for((start + step.at).saturating_sub(world.now()))?;
-        world.perform(step.action)?;
-        if options.planted.is_some() && world.invariants.has_violations() {
+        simulation.run_for((start + step.at).saturating_sub(simulation.now()))?;
+        simulation.perform(step.action)?;
+        if options.planted.is_some() && simulation.invariants.has_violations() {
             // The planted bug is caught, so the rest of the run would add nothing.
-            return Ok(world.collect_result(false));
+            return Ok(simulation.collect_result(/* has_final_reads */ false));
         }
     }
 
     // Keep the load running for a while after the last fault has healed.
-    world.begin_phase("healed");
-    world.require("the end of every fault", |world| {
-        world.pending.is_empty() && world.down.is_empty() && world.vote_trap.is_none()
+    simulation.begin_phase("healed");
+    simulation.require("the end of every fault", |simulation| {
+        simulation.pending.is_empty()
+            && simulation.down.is_empty()
+            && simulation.vote_trap.is_none()
     })?;
-    world.run_for(QUIET)?;
+    simulation.run_for(QUIET)?;
 
     // Stop the load and let the cluster converge. If an optional wait times out, the final checks
     // report what is missing.
-    world.begin_phase("settling");
-    world.wait_for_all_masters()?;
-    world.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
-    world.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
-    world.settle_files()?;
-    world.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
-    world.require(
+    simulation.begin_phase("settling");
+    simulation.wait_for_all_masters()?;
+    simulation.run_until(SETTLING_MAX, Simulation::clients_are_idle)?;
+    simulation.run_until(LIVENESS_MAX, Simulation::all_jobs_done)?;
+    simulation.settle_files()?;
+    simulation.run_until(AGREEMENT_MAX, Simulation::masters_agree)?;
+    simulation.require(
         "the feature level that every master knows",
         Simulation::feature_level_is_current,
     )?;
-    world.check_late_rejection()?;
+    simulation.check_late_rejection()?;
 
     // Read every master's final state, and check the history.
-    world.begin_phase("reads");
-    world.operators.iter_mut().for_each(Operator::give_up);
-    world.read_final_state()?;
-    Ok(world.collect_result(true))
+    simulation.begin_phase("reads");
+    simulation.operators.iter_mut().for_each(Operator::give_up);
+    simulation.read_final_state()?;
+    Ok(simulation.collect_result(/* has_final_reads */ true))
 }
 
 /// The state of one simulation run: the machines, the simulated clients, the active faults and the
@@ -227,7 +234,8 @@ pub(super) struct Simulation {
     pub(super) pending: BTreeSet<(Duration, NemesisAction)>,
     /// The master to kill whenever it votes, and the time until which that applies.
     pub(super) kill_on_vote: Option<(Host, Duration)>,
-    /// The last term in which each master of `kill_on_vote` was seen without a leader.
+    /// For each master that `kill_on_vote` has targeted, the last Raft term in which it was seen
+    /// without a leader.
     pub(super) leaderless_term: BTreeMap<Host, u64>,
     /// The progress of the fault sequence that cuts a voter's power, if one is active.
     pub(super) vote_trap: Option<VoteTrap>,
@@ -318,6 +326,9 @@ impl Simulation {
             Operator::new(number, stream(number as u64), keys, workload.clone(), history.clone())
         });
         let operators = operators.collect();
+
+        // The miner writes mine values, and the pusher pushes revisions of the file tree. The
+        // stream numbers only have to be distinct.
         let miner =
             shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
         let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
@@ -373,8 +384,8 @@ impl Simulation {
         self.sim.elapsed()
     }
 
-    /// Starts the named phase and records it in the history. The phase determines whether jobs are
-    /// submitted and whether messages are lost at random.
+    /// Starts the named phase of the simulation and records it in the history. Jobs are submitted
+    /// only in "quiet", "faults" and "healed", and messages are lost at random only in "faults".
     fn begin_phase(&mut self, phase: &str) {
         self.submitting = matches!(phase, "quiet" | "faults" | "healed");
         let losses = if phase == "faults" { self.shape.losses_per_10_000 } else { 0 };
@@ -411,6 +422,8 @@ impl Simulation {
 
         // Record a new leader, and check the invariants.
         self.record_new_leader();
+
+        // The cluster is calm if all hosts are up and none has crashed recently.
         let calm = self.down.is_empty() && now >= self.last_crash + CALM_AFTER;
         self.invariants.check_job_starts(&self.history, &self.masters, calm);
         self.invariants.check_step(&self.masters, &self.minions, self.rejected);
@@ -431,7 +444,8 @@ impl Simulation {
         self.after_step()
     }
 
-    /// Returns whether no operator and no mine writer has an operation in progress.
+    /// Returns whether neither the simulated operators nor the client that updates the Salt mine
+    /// has an operation in progress.
     fn clients_are_idle(&self) -> bool {
         self.operators.iter().all(Operator::is_idle)
             && self.miner.as_ref().is_none_or(Miner::is_idle)
@@ -501,7 +515,9 @@ impl Simulation {
     /// snapshot was installed. A real kernel would retransmit it or close the connection within
     /// seconds. The restart has the same effect.
     fn wait_for_all_masters(&mut self) -> Result<(), RunError> {
-        let is_intact = |world: &Self| world.admin_client.is_idle() && world.membership_is_intact();
+        let is_intact = |simulation: &Self| {
+            simulation.admin_client.is_idle() && simulation.membership_is_intact()
+        };
         if self.run_until(FORMING_MAX, is_intact)? {
             return Ok(());
         }
@@ -513,26 +529,26 @@ impl Simulation {
     }
 
     /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted
-    /// and attached.
+    /// and connected to a master.
     fn form_cluster(&mut self) -> Result<(), RunError> {
         self.begin_phase("forming");
-        self.require("the first master's start", |world| {
-            world.masters[0].running.borrow().is_some()
+        self.require("the first master's start", |simulation| {
+            simulation.masters[0].running.borrow().is_some()
         })?;
         for index in 1..self.masters.len() {
             self.join(index)?;
         }
 
         self.require("the activity of every master", Self::is_formed)?;
-        self.require("the acceptance of every minion", |world| {
-            world.operators.iter().all(Operator::is_idle)
+        self.require("the acceptance of every minion", |simulation| {
+            simulation.operators.iter().all(Operator::is_idle)
         })?;
 
-        self.require("every minion's attachment", |world| {
-            world
+        self.require("every minion's attachment", |simulation| {
+            simulation
                 .minions
                 .iter()
-                .all(|minion| Some(minion.host) == world.rejected || is_attached(minion))
+                .all(|minion| Some(minion.host) == simulation.rejected || is_attached(minion))
         })
     }
 
@@ -568,26 +584,28 @@ impl Simulation {
 
         // Draw the new master's key and the ids of its two requests.
         let mut secret = [0; 32];
-        let mut request = [0; 16];
+        let mut token_request = [0; 16];
         self.rng.fill_bytes(&mut secret);
-        self.rng.fill_bytes(&mut request);
-        let mut join_request_bytes = request;
+        self.rng.fill_bytes(&mut token_request);
+
+        // Invert one byte to derive a second, different request id.
+        let mut join_request_bytes = token_request;
         join_request_bytes[0] ^= 0xff;
         let identity = Identity::from_seed(secret);
 
         let config = self.masters[index].config.clone();
-        let first = self.masters[0]
+        let first_master = self.masters[0]
             .running
             .borrow()
             .as_ref()
             .map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
-        let Some((requests, consensus)) = first else {
+        let Some((requests, consensus)) = first_master else {
             return Err(setup_error("the first master is gone".into()));
         };
 
         // Request a join token, and then join with it.
-        let request = RequestId::from_bytes(request);
-        let mut ticket = requests.send(OperatorRequest::CreateJoinToken { request });
+        let token_request = RequestId::from_bytes(token_request);
+        let mut ticket = requests.send(OperatorRequest::CreateJoinToken { request: token_request });
         let end = self.now() + FORMING_MAX;
         let grant = loop {
             match requests.take_response(ticket) {
@@ -626,8 +644,8 @@ impl Simulation {
     /// number of voters. The voters are not counted in a cluster of four.
     fn is_formed(&self) -> bool {
         self.masters.iter().all(|master| {
-            let open = master.running.borrow();
-            let Some((_, consensus)) = open.as_ref() else { return false };
+            let running = master.running.borrow();
+            let Some((_, consensus)) = running.as_ref() else { return false };
             let master_list =
                 consensus.tables().master_list().and_then(|signed| signed.decode_unverified().ok());
             let active = master_list.map_or(0, |master_list| {
@@ -648,8 +666,8 @@ impl Simulation {
     /// Records in the history when a master becomes the leader of a new term.
     fn record_new_leader(&mut self) {
         for master in &self.masters {
-            let open = master.running.borrow();
-            let Some((_, consensus)) = open.as_ref() else { continue };
+            let running = master.running.borrow();
+            let Some((_, consensus)) = running.as_ref() else { continue };
             if !consensus.group().leading().is_self {
                 continue;
             }

@@ -28,8 +28,9 @@ impl Simulation {
         }
     }
 
-    /// Checks the state runs in the first master's tables against the revisions that their jobs
-    /// name. One master is enough, because another check compares the masters.
+    /// Checks that each state run in the first master's tables used the git revisions of files and
+    /// pillar that its job was pinned to. One master is enough, because another check compares the
+    /// masters.
     pub(super) fn check_state_runs(&self) -> Vec<Violation> {
         if !self.shape.applies_states {
             return Vec::new();

@@ -21,7 +21,8 @@ use crate::world::Simulation;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The time after which the sequence is abandoned, because it has missed the vote.
+/// The time after which the fault that cuts a voter's power right after its vote is abandoned,
+/// because no suitable vote was observed.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The time for which the voter is without power, in milliseconds. It is longer than the
@@ -57,8 +58,8 @@ struct ObservedStatus {
 
 /// Returns the Raft status of `master`, or `None` if it is down.
 fn observe(master: &Master) -> Option<ObservedStatus> {
-    let open = master.running.borrow();
-    let state = open.as_ref()?.1.group().leader_state();
+    let running = master.running.borrow();
+    let state = running.as_ref()?.1.group().leader_state();
     Some(ObservedStatus {
         term: state.term,
         is_leader: state.is_self,
@@ -140,8 +141,10 @@ impl Simulation {
         }
     }
 
-    /// Drops the candidate's messages to the voter once the vote is cast. When the candidate has
-    /// won, cuts the voter's power and schedules the rest of the sequence.
+    /// Performs the step of the vote trap (a power cut right after a Raft vote) that isolates
+    /// `voter`. Once the vote is cast, drops the messages from `candidate` to it. When the
+    /// candidate has won, cuts the voter's power and schedules its restart and the healing of the
+    /// links.
     fn cut_off_voter(&mut self, trap: VoteTrap, candidate: Host, voter: Host) {
         let status_of = |host: Host| {
             self.masters
@@ -194,7 +197,8 @@ impl Simulation {
         self.vote_trap = None;
     }
 
-    /// Abandons the fault sequence, and heals the links that it has cut.
+    /// Abandons the fault sequence that was to cut a voter's power, and heals the links that it has
+    /// cut.
     fn abandon_vote_trap(&mut self, trap: VoteTrap) {
         self.vote_trap = None;
         for other in self.shape.masters().filter(|other| *other != trap.leader) {

@@ -7,7 +7,7 @@ use saltern_sim::hunt::Hunt;
 use saltern_wire::testing::planted::Planted;
 use std::path::Path;
 
-/// The maximum number of seeds to try for one planted bug.
+/// The maximum number of seeds with which to try to catch one deliberately planted bug.
 const SEEDS_MAX: u64 = 8;
 
 /// The messages that indicate the loss of a committed entry. Depending on the seed, either one of
@@ -15,8 +15,8 @@ const SEEDS_MAX: u64 = 8;
 const COMMITTED_IS_LOST: &[&str] =
     &["applied different entries", "with a log that ends at", "self.committed()"];
 
-/// Asserts that the simulation catches `bug`, with a violation that contains one of the `expected`
-/// texts.
+/// Switches on the deliberate `bug`, and asserts that the simulation catches it with a violation
+/// that contains one of the `expected` texts.
 fn assert_caught(bug: Planted, expected: &[&str]) {
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-sim"));
     let hunt = Hunt::for_bug(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");

@@ -40,7 +40,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
         files: first_revision(TreeKind::Files).into(),
         pillar: first_revision(TreeKind::Pillar).into(),
     };
-    let judge = |last: &str| {
+    let check_run = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");
         state_runs::check_state_run(
             &job_revisions,
@@ -48,10 +48,10 @@ fn a_run_that_mixes_revisions_is_noticed() {
         )
     };
 
-    assert_eq!(judge("files=1 pillar=1"), Ok(()));
+    assert_eq!(check_run("files=1 pillar=1"), Ok(()));
     for (last, expected) in
         [("files=2 pillar=1", "files 2"), ("files=1 pillar=3", "pillar 3"), ("", "not whole")]
     {
-        assert!(judge(last).expect_err(last).contains(expected));
+        assert!(check_run(last).expect_err(last).contains(expected));
     }
 }

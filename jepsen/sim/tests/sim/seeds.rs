@@ -16,7 +16,7 @@ use std::path::Path;
 const FAULTS: usize = 4;
 
 /// The maximum number of machines in a simulated cluster. Larger clusters take several times as
-/// long, so they only run in campaigns (`jepsen/campaign`).
+/// long, so they are left to the long-running test script `jepsen/campaign`.
 const HOSTS_MAX: usize = 7;
 
 /// Returns options for `count` runs with all kinds of faults. The seeds count up from `first`,
@@ -65,7 +65,7 @@ fn twenty_fresh_seeds_keep_every_promise() {
     let outcomes = run_all(&full_nemesis_runs(first, count), |_| ());
     for outcome in &outcomes {
         if seeds::save_seed(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds.txt"), outcome)
-            .expect("the seeds are there")
+            .expect("jepsen/seeds.txt is writable")
         {
             println!("kept in jepsen/seeds.txt: {}", outcome.options);
         }
@@ -76,9 +76,9 @@ fn twenty_fresh_seeds_keep_every_promise() {
 
 #[test]
 fn seeds_that_once_found_a_bug_keep_every_promise() {
-    let kept = seeds::regression_seeds();
-    assert!(kept.len() >= 7, "every line that is no comment is read: {kept:?}");
-    assert_all_pass(&run_all(&kept, |_| ()));
+    let runs = seeds::regression_seeds();
+    assert!(runs.len() >= 7, "some seeds in jepsen/seeds.txt were not parsed: {runs:?}");
+    assert_all_pass(&run_all(&runs, |_| ()));
 }
 
 #[test]

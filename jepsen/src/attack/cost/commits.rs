@@ -27,11 +27,12 @@ use tokio::process::Command;
 /// limit on total path length.
 const PATH_BYTES: usize = TREE_PATHS_BYTES_MAX / (2 * TREE_FILES_MAX);
 
-/// The name of a file in every acceptable tree. Reading it shows that the tree has arrived.
+/// The name of a file that is added to each tree that masters should accept. Once it can be read
+/// from a master, that tree has been imported.
 const MARKER: &str = "marker";
 
-/// The maximum number of attempts, one second apart, while masters are busy or have not yet read a
-/// source.
+/// The maximum number of attempts, one second apart, while masters are busy or have not yet
+/// imported the git remote or the watched directory.
 const TRIES: usize = 300;
 
 /// The phrases by which a master's answer asks the client to retry.
@@ -98,7 +99,10 @@ impl CommitSources {
     /// Sends commits that exceed the masters' limits, and records whether each one is refused with
     /// the expected message.
     async fn send_hostile(&self, attack: &CostAttack<'_>, author: &Author) -> anyhow::Result<()> {
-        let world = attack.world;
+        let real_cluster = attack.world;
+
+        // The arguments are the attacked route, a description for the report, the master's answer,
+        // and a text that the answer must contain.
         let expect_refusal = |entrance, description: &str, answer: &str, expected_text: &str| {
             record_attempt(attack, entrance, description, Verdict::Refused, answer, expected_text)
         };
@@ -118,10 +122,11 @@ impl CommitSources {
         expect_refusal(
             UPDATE,
             "links to huge directories, fetched",
-            &update_sources_until(world, too_large_message).await?,
+            &update_sources_until(real_cluster, too_large_message).await?,
             too_large_message,
         );
 
+        // Withdraw the hostile branch from the remote.
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
         // Send a small pack whose deltas expand to gigabytes.
@@ -150,13 +155,15 @@ impl CommitSources {
             &author.upload(&long, None).await?,
             too_long_message,
         );
-        self.watch_copies("long", &vec!["x".repeat(255); 3].join("/"), 200)?;
+        self.watch_copies("long", &vec!["x".repeat(255); 3].join("/"), /* name_bytes */ 200)?;
         expect_refusal(
             UPDATE,
             "long paths, watched",
-            &update_sources_until(world, too_long_message).await?,
+            &update_sources_until(real_cluster, too_long_message).await?,
             too_long_message,
         );
+
+        // Point the watched directory at harmless content again.
         self.watch("harmless")?;
 
         // Upload an oversized list of file modes.
@@ -171,19 +178,25 @@ impl CommitSources {
         Ok(())
     }
 
-    /// Sends the largest tree that masters accept through every route and source, and records
-    /// whether each one is accepted.
+    /// Sends the largest file tree that masters accept by `git push`, by upload, through the git
+    /// remote and through the watched directory, and records whether each is accepted. `ada` and
+    /// `bob` are two users who send at the same time.
     async fn send_largest(
         &self,
         attack: &CostAttack<'_>,
         ada: &Author,
         bob: &Author,
     ) -> anyhow::Result<()> {
-        let world = attack.world;
+        let real_cluster = attack.world;
+
+        // The arguments are the attacked route, a description for the report, the master's answer,
+        // and a text that the answer must contain.
         let expect_success = |entrance, description: &str, answer: &str, expected_text: &str| {
             record_attempt(attack, entrance, description, Verdict::Accepted, answer, expected_text)
         };
 
+        // Before an upload, a client offers object ids, and the master answers with those that it
+        // lacks.
         expect_success(
             OFFER,
             "an offer of the most objects",
@@ -235,7 +248,7 @@ impl CommitSources {
             expect_success(
                 UPDATE,
                 &format!("the largest tree, {environment}"),
-                &wait_for_marker(world, environment).await?,
+                &wait_for_marker(real_cluster, environment).await?,
                 "arrived",
             );
         }
@@ -330,8 +343,12 @@ fn record_attempt(
 
 /// Runs the `saltern` CLI as an admin against the master with index `number`, and returns all its
 /// output.
-async fn saltern(world: &RealCluster, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
-    let fleet = &world.cluster.fleet;
+async fn saltern(
+    real_cluster: &RealCluster,
+    number: usize,
+    arguments: &[&str],
+) -> anyhow::Result<String> {
+    let fleet = &real_cluster.cluster.fleet;
     let server = format!("unix://{}", fleet.masters[number].socket().display());
     Ok(describe_output(
         &Command::new(&fleet.binaries().cli)
@@ -346,10 +363,13 @@ async fn saltern(world: &RealCluster, number: usize, arguments: &[&str]) -> anyh
 /// `expected_text`. Returns all output, newest first.
 ///
 /// The masters must be tried in turn because only one of them watches the directory.
-async fn update_sources_until(world: &RealCluster, expected_text: &str) -> anyhow::Result<String> {
+async fn update_sources_until(
+    real_cluster: &RealCluster,
+    expected_text: &str,
+) -> anyhow::Result<String> {
     let mut answers = String::new();
-    for number in (0..world.cluster.fleet.masters.len()).cycle().take(12) {
-        answers = saltern(world, number, &["files", "update"]).await? + &answers;
+    for number in (0..real_cluster.cluster.fleet.masters.len()).cycle().take(12) {
+        answers = saltern(real_cluster, number, &["files", "update"]).await? + &answers;
         if answers.contains(expected_text) {
             break;
         }
@@ -359,15 +379,15 @@ async fn update_sources_until(world: &RealCluster, expected_text: &str) -> anyho
 
 /// Polls until the marker file can be read in `environment`, and returns the CLI's last output.
 /// Triggers an update of the sources once a minute.
-async fn wait_for_marker(world: &RealCluster, environment: &str) -> anyhow::Result<String> {
+async fn wait_for_marker(real_cluster: &RealCluster, environment: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
     for attempt in 0..TRIES {
-        answer = saltern(world, 0, &["files", "show", MARKER, "--env", environment]).await?;
+        answer = saltern(real_cluster, 0, &["files", "show", MARKER, "--env", environment]).await?;
         if answer.contains("arrived") {
             break;
         }
         if attempt % 60 == 0 {
-            answer += &saltern(world, 0, &["files", "update"]).await?;
+            answer += &saltern(real_cluster, 0, &["files", "update"]).await?;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -384,15 +404,15 @@ struct Author {
 }
 
 impl Author {
-    fn new(world: &RealCluster, name: &'static str) -> anyhow::Result<Self> {
+    fn new(real_cluster: &RealCluster, name: &'static str) -> anyhow::Result<Self> {
         let permission = format!("+files/{name}");
-        let output = world.saltern(
+        let output = real_cluster.saltern(
             &[0],
             &["token", "create", name, "--role", "operator", "--push", &permission],
         )?;
         ensure!(output.status.success(), "{}", describe_output(&output));
 
-        let fleet = &world.cluster.fleet;
+        let fleet = &real_cluster.cluster.fleet;
         Ok(Self {
             name,
             token: String::from_utf8(output.stdout)?.trim().to_owned(),
@@ -439,7 +459,8 @@ impl Author {
         self.post(&route, "application/octet-stream", &body).await
     }
 
-    /// Offers as many unknown objects as fit into a request. An id takes 43 bytes of JSON.
+    /// Asks the master which git objects it lacks, listing as many unknown object ids as fit into a
+    /// request. An id takes 43 bytes of JSON. Returns the response body.
     async fn offer_most_objects(&self) -> anyhow::Result<String> {
         let ids: Vec<String> =
             (0..API_BODY_BYTES_MAX / 44).map(|number| format!("{number:040x}")).collect();

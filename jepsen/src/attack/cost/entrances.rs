@@ -18,13 +18,15 @@ pub enum ExpensiveInput {
     Commit,
 }
 
-/// The entrance name of the `MineGet` call. This call and the two below take an expensive input.
+/// The name under which reports list a minion's `MineGet` call, whose target can be expensive to
+/// evaluate.
 const MINE_GET: &str = "call MineGet";
 const MINE_REPORT: &str = "call MineReport";
 const PILLAR: &str = "call Pillar";
 
 impl ExpensiveInput {
-    /// Returns the routes and calls that take this input.
+    /// Returns the HTTP routes and the minions' session calls through which this kind of expensive
+    /// input can reach a master. The constants name session calls.
     pub fn entrances(self) -> &'static [&'static str] {
         match self {
             Self::Target => &[
@@ -181,7 +183,8 @@ mod tests {
         let differing: Vec<&String> = served.symmetric_difference(&listed).collect();
         assert!(
             differing.is_empty(),
-            "add these to `Input::entrances` or OTHER_ROUTES, or remove them: {differing:#?}"
+            "add these to `ExpensiveInput::entrances` or OTHER_ROUTES, or remove them: \
+             {differing:#?}"
         );
     }
 }

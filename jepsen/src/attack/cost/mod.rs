@@ -6,7 +6,7 @@
 //! entrance is a route or call that takes such an input (see [`entrances`]). The time of the
 //! slowest job is only printed, not checked.
 //!
-//! To attack another kind of [`Input`], write a function that sends it and calls
+//! To attack another kind of [`ExpensiveInput`], write a function that sends it and calls
 //! [`CostAttack::record`] for each answer. Call that function in [`CostAttack::send_all`], and add
 //! the kind to [`ATTACKED`].
 
@@ -55,7 +55,7 @@ pub enum Verdict {
 pub struct Attempt {
     /// The kind of input.
     pub input: ExpensiveInput,
-    /// The route or call that took the input, as named by [`Input::entrances`].
+    /// The route or call that took the input, as named by [`ExpensiveInput::entrances`].
     pub entrance: &'static str,
     /// A short description of the input.
     pub description: String,
@@ -97,7 +97,8 @@ pub struct CostAttack<'a> {
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
 }
 
-/// Starts three masters, sends the given kinds of `inputs` to the first, and returns a report.
+/// Starts three masters, sends the first one requests that are built to cost much time or memory,
+/// and returns a report. `inputs` selects their kinds.
 ///
 /// Fails if the cluster or the attackers cannot be set up. An error while sending is recorded in
 /// the report instead.
@@ -108,6 +109,8 @@ pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
         None
     };
     let sources = commits.as_ref().map(CommitSources::configuration).unwrap_or_default();
+
+    // `geo` is the timing profile with the longest timeouts.
     let cluster_options = RealClusterOptions {
         masters: 3,
         minions: MINIONS,
@@ -116,44 +119,49 @@ pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
         ..RealClusterOptions::default()
     };
 
-    let mut world = RealCluster::start_with(cluster_options).await?;
-    let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
-    let testbed = Testbed::new(&world.cluster.fleet, ca);
+    let mut real_cluster = RealCluster::start_with(cluster_options).await?;
+    let ca = real_cluster.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
+    let testbed = Testbed::new(&real_cluster.cluster.fleet, ca);
 
     // Set up the attackers: accepted rogue minions and an admin.
-    let rogues = enrol_rogues(&mut world, &testbed, 1).await?;
+    let seed = 1;
+    let rogues = enrol_rogues(&mut real_cluster, &testbed, seed).await?;
     let tls_client = RawTlsClient::new(&testbed)?;
     let login = Login::create(
-        &world,
+        &real_cluster,
         &testbed,
         &tls_client,
-        &mut AttackRng::new(1, 1),
+        &mut AttackRng::new(seed, 1),
         "attacker --role admin",
     )
     .await?;
     let attack = CostAttack {
-        world: &world,
+        world: &real_cluster,
         testbed: &testbed,
         tls_client,
         rogues,
         login,
         commits,
+        // Random streams 0 and 1 were used above.
         requests: AtomicU64::new(2),
         attempts: Mutex::default(),
     };
 
     // Send the inputs while another user runs jobs through every master.
-    let clients = (0..3).map(|number| world.cluster.client(number)).collect();
+    let clients = (0..3).map(|number| real_cluster.cluster.client(number)).collect();
     let job_task =
         tokio::spawn(fleet::run_jobs_until_cancelled(clients, MINIONS, testbed.over.clone()));
     let error = attack.send_all(inputs).await.err().map(|error| format!("{error:#}"));
     testbed.over.cancel();
     let jobs = job_task.await.context("the other user's jobs")?;
 
+    // Collect the results, including each master's peak memory.
     let attempts = attack.attempts.into_inner();
-    let processes = world.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
+    let masters = &real_cluster.cluster.fleet.masters;
+    let processes = masters.iter().filter_map(|master| master.process.as_ref());
     let peaks_kib = processes.map(|process| peak_kib(process.id()).unwrap_or(0)).collect();
-    Ok(Report { inputs, attempts, jobs, peaks_kib, dead: world.cluster.fleet.first_dead(), error })
+    let dead = real_cluster.cluster.fleet.first_dead();
+    Ok(Report { inputs, attempts, jobs, peaks_kib, dead, error })
 }
 
 /// Returns the peak resident memory of a process in KiB, or `None` if it cannot be read.
@@ -206,6 +214,8 @@ impl CostAttack<'_> {
         let (status, response) =
             result.with_context(|| format!("{line}: {}", attempt.description))?;
 
+        // A redirect (303) or "not found" (404) means that the master processed the input. 429 and
+        // 503 mean that it was too busy or ran out of time.
         let verdict = match status {
             200 | 303 | 404 => Verdict::Accepted,
             400 => Verdict::Refused,
@@ -222,7 +232,8 @@ impl CostAttack<'_> {
         Ok(())
     }
 
-    /// Makes `call` as the rogue minion `number` and returns its answer.
+    /// Makes `call` to the first master as the malicious minion with index `number`, and returns
+    /// the master's answer.
     async fn call_as(
         &self,
         number: usize,
@@ -281,12 +292,10 @@ impl Report {
         }
 
         // Every input must have got its expected verdict, unless it timed out.
-        for (Attempt { entrance, description: what, expected, .. }, verdict, answer) in
-            &self.attempts
-        {
+        for (Attempt { entrance, description, expected, .. }, verdict, answer) in &self.attempts {
             if verdict != expected && *verdict != Verdict::Late {
                 violations.push(format!(
-                    "{entrance}: {what} was {verdict:?}, not {expected:?}: {answer}"
+                    "{entrance}: {description} was {verdict:?}, not {expected:?}: {answer}"
                 ));
             }
         }
@@ -309,10 +318,11 @@ impl Report {
 }
 
 impl fmt::Display for Report {
+    /// Writes the report: the verdicts, each master's peak memory against its limit, the jobs of a
+    /// bystander, and the violations.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = |wanted: Verdict| {
-            self.attempts.iter().filter(|(_, verdict, _)| *verdict == wanted).count()
-        };
+        let count =
+            |kind: Verdict| self.attempts.iter().filter(|(_, verdict, _)| *verdict == kind).count();
         writeln!(
             f,
             "{} expensive inputs: {} accepted, {} refused, {} passed their deadline",
@@ -331,10 +341,10 @@ impl fmt::Display for Report {
             )?;
         }
 
-        let fleet::JobStats { attempted: asked, completed, slowest_ms, .. } = &self.jobs;
+        let fleet::JobStats { attempted, completed, slowest_ms, .. } = &self.jobs;
         writeln!(
             f,
-            "another user: {completed} of {asked} jobs answered, the slowest after {slowest_ms} ms"
+            "another user: {completed} of {attempted} jobs answered, the slowest after {slowest_ms} ms"
         )?;
 
         match self.violations().as_slice() {

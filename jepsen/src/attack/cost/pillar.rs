@@ -25,7 +25,8 @@ const ROWS: usize = 1_800;
 /// request waits for three seconds.
 const REQUESTS_MAX: usize = 150;
 
-/// Gives the rogue minions the largest pillar, then requests it as each of them and as an operator.
+/// Gives the malicious minions the largest pillar that a master renders, then requests it as each
+/// of them and as an operator.
 pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     push_tree(attack)?;
     try_join_all((0..ACCEPTED_ROGUES).map(|number| request_as_minion(attack, number))).await?;
@@ -65,8 +66,9 @@ fn push_tree(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sets the grain `large` on the rogue minion `number`, requests its pillar until it is rendered,
-/// and records the verdict.
+/// Sets the grain `large` on the rogue (malicious but accepted) minion `number`, which makes its
+/// pillar nearly as large as allowed. Requests that pillar until it is rendered, and records the
+/// verdict.
 ///
 /// Fails if the pillar is never rendered, or is too small to test the limit.
 async fn request_as_minion(attack: &CostAttack<'_>, number: usize) -> anyhow::Result<()> {

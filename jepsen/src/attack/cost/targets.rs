@@ -43,7 +43,10 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let answer = attack.call_as(0, Call::Facts(grains)).await?;
     ensure!(answer.is_ok(), "the long grain was not stored: {answer:?}");
 
-    // Send single targets just within and beyond the limits on time and memory.
+    // Send single targets just within and beyond the limits on time and memory. The slow term is a
+    // grain glob (`G@`) that tries all its `?` at every position of the long grain, and never
+    // matches. `E@` and `J@` are regular expressions on the minion id and the pillar.
+    // `repeated_target` joins copies of a term into one compound target.
     let slow_term = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
     let largest = largest_target(LARGE_TERM, |target| target.matcher(&mut Budget::full()).is_ok());
     for (description, target, expected) in [
@@ -86,6 +89,7 @@ async fn send_target(
     target: &Target,
     expected: Verdict,
 ) -> anyhow::Result<()> {
+    // Send it in a minion's session call, and then as the target of a job.
     call(
         attack,
         description,
@@ -97,6 +101,8 @@ async fn send_target(
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
     post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;
 
+    // Send it through the web UI's form, which needs the anti-CSRF form key and a unique request
+    // id.
     let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
     let request =
         RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
@@ -154,6 +160,7 @@ async fn send_allow_tgt(attack: &CostAttack<'_>, slow_term: &str) -> anyhow::Res
 /// Sends two globs through every route that takes a single glob: a slow one that matches nothing,
 /// and one that is too long.
 async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
+    // The slow glob backtracks over its wildcards, and fails because no name contains `#`.
     let too_long = "?".repeat(TARGET_GLOB_BYTES_MAX + 1);
     for (description, glob, expected) in
         [("a slow glob", "*?????????#*", Accepted), ("a long glob", too_long.as_str(), Refused)]
@@ -181,11 +188,14 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             .await?;
         }
 
+        // An enrolment restricts its keys to the minion ids that match a glob. Any public key will
+        // do.
         let enrolment =
             json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
         post(attack, "POST /v1/enrolments", description, expected, &enrolment.to_string()).await?;
     }
 
+    // This glob is short enough, but too expensive to match against the audit log.
     let query = format!("action=*{}b*", escaped(&"?".repeat(200)));
     get(attack, "GET /v1/audit", "a slower glob", Refused, &query).await
 }
@@ -197,10 +207,11 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     let globs = |count: usize| vec!["*?????????#*".to_owned(); count];
     let is_accepted =
         |count: &usize| Grant { targets: globs(*count), ..Grant::viewer() }.check().is_ok();
-    let most = (1..=PATTERNS_MAX).take_while(is_accepted).count();
-    for (description, count, expected) in
-        [("the slowest globs", most, Accepted), ("one glob more", most + 1, Refused)]
-    {
+    let max_accepted = (1..=PATTERNS_MAX).take_while(is_accepted).count();
+    for (description, count, expected) in [
+        ("the slowest globs", max_accepted, Accepted),
+        ("one glob more", max_accepted + 1, Refused),
+    ] {
         let token = json!({
             "name": format!("globs-{count}"),
             "role": "viewer",
@@ -228,11 +239,11 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         calls: vec![call(count)],
         ..Grant::from_role(Role::Operator)
     };
-    let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
-    ensure!(most > 0, "no large pattern of an argument is accepted");
+    let max_accepted = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
+    ensure!(max_accepted > 0, "no large pattern of an argument is accepted");
 
     for (description, calls, expected) in [
-        ("the largest patterns of arguments", vec![call(most)], Accepted),
+        ("the largest patterns of arguments", vec![call(max_accepted)], Accepted),
         ("too many of them", vec![call(PATTERNS_MAX); PATTERNS_MAX], Refused),
     ] {
         let name = format!("calls-{}", calls.len());
@@ -317,7 +328,8 @@ async fn post(
         .await
 }
 
-/// Makes `call` as the first rogue minion and records the verdict.
+/// Makes `call` as the first malicious minion, and records whether the master gave the `expected`
+/// verdict.
 async fn call(
     attack: &CostAttack<'_>,
     description: &str,

@@ -9,9 +9,9 @@
 //!   remount     unmount and mount; ext4 replays its journal
 //! ```
 //!
-//! All mounts are made inside the run's own namespace ([`super::inside`]), so none is left behind,
-//! however the run ends. If a file system cannot be remounted, the run does not continue, because
-//! the power failure would not really have been tested.
+//! All mounts are made inside the run's own namespace ([`super::namespaces`]), so none is left
+//! behind, however the run ends. If a file system cannot be remounted, the run does not continue,
+//! because the power failure would not really have been tested.
 
 mod shutdown;
 
@@ -33,7 +33,7 @@ const UNMOUNT_TRIES: u32 = 200;
 /// The pause between two attempts to unmount a disk.
 const UNMOUNT_PAUSE: Duration = Duration::from_millis(10);
 
-/// An error in creating a test disk or in simulating a power failure on it.
+/// An error in creating a loop-device disk for a test, or in simulating a power failure on it.
 #[derive(Debug, thiserror::Error)]
 pub enum PowerError {
     /// This machine cannot provide loop-device disks. The field is the reason.

@@ -22,8 +22,9 @@ use std::time::Duration;
 /// leader.
 const STEP_PAUSE: Duration = Duration::from_millis(600);
 
-/// A nemesis that pauses one follower, partitions another, and cuts the leader's power. Without
-/// test disks it kills the leader instead.
+/// A nemesis that pauses one follower, partitions another, and cuts the leader's power, which is
+/// the combination that broke NATS JetStream. If the masters have no loop-device disks, power loss
+/// cannot be simulated, and it kills the leader instead.
 #[derive(Default)]
 pub struct Nats {
     /// The network's count of dropped packets before the fault.
@@ -46,12 +47,16 @@ impl Nemesis for Nats {
         800..2_000
     }
 
+    /// Pauses one follower, cuts off a second one, and then stops the leader. This combination of
+    /// faults broke NATS JetStream. Returns the fault's description and victims.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         testbed.wait_for_leader().await?;
-        let chosen = testbed.choose_masters(3, true).await;
+        let chosen = testbed.choose_masters(3, /* with_leader */ true).await;
         let leader = chosen[0];
         let paused = chosen[1];
         let isolated = chosen[2];
+
+        // Note the count of dropped packets. A later rise proves that the partition took effect.
         self.dropped_before = testbed.net.dropped()?;
         let other_hosts: Vec<usize> = (0..testbed.masters())
             .filter(|number| *number != isolated)
@@ -111,7 +116,7 @@ impl Nemesis for Nats {
 }
 
 /// A nemesis that removes a follower, joins it again as a new member, and kills the leader during
-/// the join.
+/// the join. It is modelled on the tests of etcd.
 #[derive(Default)]
 pub struct Etcd {
     /// The index of the follower that was removed.
@@ -130,6 +135,9 @@ impl Nemesis for Etcd {
         200..800
     }
 
+    /// Removes a follower, joins it again as a new member, and kills the leader during the join, as
+    /// the tests of etcd do. Stores the evidence that all of this happened, and returns the fault's
+    /// description and victims.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let leader = testbed.wait_for_leader().await?;
         let follower = testbed.choose_follower().await;

@@ -40,8 +40,8 @@ const SKEWS: [(&str, &str); 5] = [
 
 /// Returns the path of libfaketime, or an error if it is not installed.
 fn library() -> Result<&'static str, MissingPrerequisite> {
-    let found = LIBFAKETIME_PATHS.into_iter().find(|path| Path::new(path).exists());
-    found.ok_or_else(|| {
+    let installed = LIBFAKETIME_PATHS.into_iter().find(|path| Path::new(path).exists());
+    installed.ok_or_else(|| {
         MissingPrerequisite(
             "clock: libfaketime is not installed (`ops/setup --lab` installs it)".into(),
         )
@@ -127,10 +127,13 @@ impl Nemesis for ClockSkew {
         Ok(InjectedFault::new(format!("clock {description}: {names:?}"), names))
     }
 
+    /// Returns proof that the first skewed master really runs with a wrong clock: the offset of a
+    /// timestamp in its log. Returns `None` if there is no such proof yet.
     async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(victim) = self.skewed.first().copied() else { return Ok(None) };
 
-        // Change a setting, so that the master writes a log line with a fresh timestamp.
+        // Change a harmless setting to a random value, so that the master writes a log line with a
+        // fresh timestamp.
         let mut client = testbed.cluster.client(victim);
         let value = testbed.pick(0..1_000) + 300;
         let written = client.put::<_, Value>("/v1/config/drain_spread_ms", &value).await;
@@ -139,7 +142,8 @@ impl Nemesis for ClockSkew {
         }
 
         // Compare the timestamp of that line with the real time.
-        let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
+        let process = testbed.cluster.fleet.masters[victim].process.as_ref();
+        let process = process.context("the master is not running")?;
         let log = process.read_log();
         let Some(logged_at) = log
             .lines()
@@ -198,7 +202,7 @@ mod tests {
         assert_eq!(
             parse_log_timestamp("1970-01-01T00:00:00Z  INFO"),
             None,
-            "logs are of this century"
+            "only years that begin with 20 are recognized"
         );
         assert_eq!(parse_log_timestamp("2000-03-01T00:00:01.5Z  INFO x"), Some(951_868_801));
         assert_eq!(

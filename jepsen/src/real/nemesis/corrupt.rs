@@ -44,7 +44,8 @@ pub enum DiskDamage {
     Snapshot,
     /// The deletion of the durable mark, the file that records how much of the log was synced.
     Mark,
-    /// One flipped bit in every byte of the durable mark, so that both of its slots are damaged.
+    /// One flipped bit in every byte of the file that records how much of the Raft log was synced,
+    /// so that both copies of the record in that file are damaged.
     MarkBits,
 }
 
@@ -68,7 +69,8 @@ impl DiskDamage {
     pub(super) fn apply(self, data: &Path, rng: &mut ChaCha8Rng) -> anyhow::Result<Option<String>> {
         let log = data.join("log");
 
-        // Choose the file, and whether to truncate it or flip a bit. The mark is handled at once.
+        // Choose the file, and whether to truncate it (true) or flip a bit (false). The durable
+        // mark, the file that records how far the log was synced, is damaged right here instead.
         let (path, truncate) = match self {
             Self::LogBit => (newest(&log, ".log")?, false),
             Self::LogEnd => (newest(&log, ".log")?, true),
@@ -97,6 +99,7 @@ impl DiskDamage {
             return Ok(None);
         }
 
+        // Keep 50 to 90 % of the file.
         if truncate {
             let new_length = length * rng.random_range(500..900) / 1_000;
             fs::File::options().write(true).open(&path)?.set_len(new_length)?;
@@ -141,6 +144,10 @@ impl Nemesis for Corrupt {
         100..500
     }
 
+    /// Kills one master, alternating between the leader and a follower, and damages its files until
+    /// the offline command `saltern-master check` finds the damage. The master is left stopped.
+    ///
+    /// Fails if there is no file to damage.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         // Start at a random kind of damage, so that short runs with different seeds differ.
         if self.next == 0 {
@@ -271,7 +278,7 @@ pub(super) async fn rejoin(
 
     // The master must notice the corruption and exit.
     let process =
-        testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
+        testbed.cluster.fleet.masters[number].process.as_mut().context("no master process")?;
     let exit = process.wait(EXIT_TIMEOUT).await;
     if let Some(exit) = &exit {
         ensure!(
@@ -317,40 +324,40 @@ pub(super) async fn rejoin(
 /// Returns the file in `dir` with the highest name that ends with `suffix`, if any. RocksDB numbers
 /// its files, so this is the newest.
 fn newest(dir: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(suffix) {
-            found.push(entry.path());
+            paths.push(entry.path());
         }
     }
 
-    found.sort();
-    Ok(found.pop())
+    paths.sort();
+    Ok(paths.pop())
 }
 
 /// Returns the last file, in path order, that ends with `suffix` in any subdirectory of `dir`.
 /// Returns `None` if there is none or `dir` cannot be read.
 fn newest_below(dir: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     let Ok(entries) = fs::read_dir(dir) else { return Ok(None) };
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() {
-            found.extend(newest(&path, suffix)?);
-            found.extend(newest_below(&path, suffix)?);
+            paths.extend(newest(&path, suffix)?);
+            paths.extend(newest_below(&path, suffix)?);
         }
     }
 
-    found.sort();
-    Ok(found.pop())
+    paths.sort();
+    Ok(paths.pop())
 }
 
-/// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
-/// the checksum.
+/// Returns the directory of the RocksDB instance that currently holds the replicated state, within
+/// the master's data directory `data`. Its name is the first word of `state/CURRENT`.
 fn live_tables_dir(data: &Path) -> anyhow::Result<PathBuf> {
     let current = fs::read_to_string(data.join("state").join("CURRENT"))?;
-    let live = current.split_whitespace().next().context("it names the live directory")?;
+    let live = current.split_whitespace().next().context("state/CURRENT is empty")?;
     Ok(data.join("state").join(live))
 }
 
@@ -399,7 +406,7 @@ mod tests {
     fn damage_flips_one_bit_or_truncates_and_names_the_file() {
         let dir = tempfile::tempdir().expect("a directory");
         let log = dir.path().join("log");
-        fs::create_dir_all(&log).expect("made");
+        fs::create_dir_all(&log).expect("the directory is created");
         fs::write(log.join("000003.log"), [7; 1_000]).expect("written");
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let description =
@@ -409,7 +416,7 @@ mod tests {
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));
         DiskDamage::LogEnd.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
-        assert!(fs::metadata(log.join("000003.log")).expect("there").len() < 1_000);
+        assert!(fs::metadata(log.join("000003.log")).expect("the file exists").len() < 1_000);
         assert_eq!(
             DiskDamage::Snapshot.apply(dir.path(), &mut rng).expect("done"),
             None,

@@ -20,15 +20,16 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The maximum number of times that a fault point is armed before the fault counts as not observed.
+/// The maximum number of attempts to trigger an injected fault before it counts as not observed.
 const TRIES_MAX: u32 = 5;
 
-/// The time that each attempt waits for its fault point to fire. The rarest point is reached only
-/// when a snapshot is made.
+/// The time that each attempt waits for a process to reach the place in the code where a fault is
+/// injected. The rarest such place is reached only when a snapshot is made.
 const FIRE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The maximum time for a process to exit after an abort or panic, to open its control socket, or
-/// to fall behind the log.
+/// The maximum time for a process to exit after an injected abort or panic, or to open the socket
+/// through which faults are injected. It also limits the wait until a stopped master lags enough to
+/// need a snapshot.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time to wait for the exit of a process that may or may not survive its fault.
@@ -37,7 +38,8 @@ const OPTIONAL_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which a process's log or control socket is polled.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The way in which a process is made to reach a fault point.
+/// The way in which a process is made to reach a fault point, a named place in the code where a
+/// test can inject a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trigger {
     /// The point is armed in the running process.
@@ -63,8 +65,9 @@ pub struct Crash {
 }
 
 impl Crash {
-    /// Returns one nemesis for each fault point. `purged_after` is the number of log entries that a
-    /// master must miss before it needs a snapshot.
+    /// Returns one nemesis for each fault point (a named place in the code where a test can inject
+    /// a failure). `purged_after` is the number of log entries that a master must miss before it
+    /// needs a snapshot.
     pub fn for_all_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         POINTS.iter().map(move |point| {
             Box::new(Self { point, purged_after, victim: None }) as Box<dyn Nemesis>
@@ -123,8 +126,9 @@ impl Crash {
         }
     }
 
-    /// Arms the fault point once, in a random process, and waits for it to fire. Adds the name of
-    /// every affected process to `victims`.
+    /// Makes one attempt to trigger this nemesis's fault: arms `action` (such as `abort`) at its
+    /// place in the code, in a random process, and waits for it to fire. Adds the name of every
+    /// affected process to `victims`.
     ///
     /// Returns the process in which the fault fired, or `None` if the process exited for another
     /// reason or the wait timed out.
@@ -134,6 +138,8 @@ impl Crash {
         action: &str,
         victims: &mut BTreeSet<String>,
     ) -> anyhow::Result<Option<Member>> {
+        // `trigger` is the situation in which the fault can fire. It fires when the process reaches
+        // its place in the code for the `pass`-th time.
         let (trigger, pass) = self.choose_trigger(testbed);
         let victim = self.choose_victim(testbed, trigger).await;
         let fault = format!("{}={action}@{pass}", self.point.name);
@@ -147,6 +153,8 @@ impl Crash {
             arm(testbed, victim, &fault).await?;
         } else {
             kill(testbed, victim);
+
+            // Keep the master down until the others have purged the entries that it lacks.
             if trigger == Trigger::Behind {
                 self.wait_for_log_purge(testbed).await;
             }

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The free space left on a full disk, in bytes. It is less than an eighth of any disk reserve.
+/// The free space that is left when a test fills a disk, in bytes. It is less than an eighth of the
+/// space that masters are configured to keep free.
 const FULL_DISK_FREE_BYTES: u64 = 1_500_000;
 
 /// The directory of the cgroup controller for block devices.
@@ -78,6 +79,8 @@ impl Nemesis for FullDisk {
         ))
     }
 
+    /// Returns proof that a master noticed its full disk, or `None` if there is none yet. The
+    /// ballast is the file that fills the disk.
     async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, _)) = &self.ballast else { return Ok(None) };
         let number = *number;
@@ -98,7 +101,7 @@ impl Nemesis for FullDisk {
             return Ok(Some(format!("{name} waits for room")));
         }
 
-        // Third, it may reject a write.
+        // Third, it may reject a write. Any setting will do for that. A timeout proves nothing.
         let mut client = testbed.cluster.client(number);
         let request = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
         let rejection =
@@ -169,7 +172,7 @@ impl Nemesis for SlowDisk {
     }
 
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
-        let number = testbed.choose_masters(1, true).await[0];
+        let number = testbed.choose_masters(1, /* with_leader */ true).await[0];
         let name = testbed.name(number);
 
         // Create a control group that throttles the master's device.
@@ -183,7 +186,8 @@ impl Nemesis for SlowDisk {
         throttle(&group, &device, SLOW_IOPS)?;
 
         // Move the master into the group. The variable makes a restarted master enter it too.
-        let process = testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?;
+        let process = testbed.cluster.fleet.masters[number].process.as_ref();
+        let process = process.context("the master is not running")?;
         fs::write(group.join("cgroup.procs"), process.id().to_string())?;
         let variables = &mut testbed.cluster.fleet.masters[number].environment;
         variables.insert(CGROUP_VARIABLE_NAME.into(), group.display().to_string());

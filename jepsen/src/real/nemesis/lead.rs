@@ -33,6 +33,9 @@ impl Nemesis for LeaderTransfer {
         100..800
     }
 
+    /// Asks the cluster to transfer the leadership to a follower, with up to `TRIES` attempts.
+    /// Returns the description of the last attempt, even if it failed. The stored response shows
+    /// later whether the leader changed.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let mut last_fault = None;
         for _ in 0..TRIES {
@@ -45,6 +48,8 @@ impl Nemesis for LeaderTransfer {
             let mut client = testbed.client();
             let pending =
                 client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request);
+
+            // A timeout or an error leaves no response.
             let response =
                 tokio::time::timeout(CHANGE_TIMEOUT, pending).await.ok().and_then(Result::ok);
             self.old_leader = Some(from);
@@ -62,7 +67,7 @@ impl Nemesis for LeaderTransfer {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
 
-        last_fault.context("it was asked for at least once")
+        last_fault.context("no transfer was requested")
     }
 
     async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {

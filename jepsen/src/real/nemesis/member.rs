@@ -113,8 +113,8 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
 async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
     change_membership(testbed, MemberChange::Demote, number).await?;
     let name = testbed.name(number);
-    let witness =
-        testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
+    let witness = testbed.running().into_iter().find(|other| *other != number);
+    let witness = witness.context("no other master is running")?;
     let status = testbed.status(witness).await;
     let role = status
         .and_then(|status| status.members.into_iter().find(|member| member.name == name))
@@ -130,11 +130,12 @@ async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<S
 pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
     change_membership(testbed, MemberChange::Remove, number).await?;
     let name = testbed.name(number);
-    let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
+    let process = testbed.cluster.fleet.masters[number].process.as_mut();
+    let process = process.context("the master is not running")?;
     let exit = process
         .wait(UP_TIMEOUT)
         .await
-        .with_context(|| format!("{name} was removed and goes on"))?;
+        .with_context(|| format!("{name} was removed but keeps running"))?;
     testbed.cluster.fleet.masters[number].process = None;
     let code = exit.status.code();
     Ok((code == Some(EXIT_REMOVED)).then(|| format!("{name} ended with {EXIT_REMOVED} by itself")))

@@ -73,7 +73,7 @@ impl InjectedFault {
 /// evidence of it and heals it.
 #[async_trait]
 pub trait Nemesis: Send {
-    /// Returns the name of this nemesis in test mixes and reports.
+    /// Returns the name under which reports list this kind of fault.
     fn name(&self) -> &'static str;
 
     /// Checks that this machine and testbed can produce the fault.

@@ -40,6 +40,8 @@ impl Nemesis for Partition {
         self.hold_ms.clone()
     }
 
+    /// Partitions the network in the next shape of this nemesis. The victims of the returned fault
+    /// are the masters that can no longer reach a majority.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         // Start at a random shape, so that short runs with different seeds test different shapes.
         if self.next == 0 {
@@ -60,6 +62,7 @@ impl Nemesis for Partition {
             grudge = PartitionShape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
         }
 
+        // Note the count of dropped packets. A later rise proves that the partition took effect.
         self.dropped_before = testbed.net.dropped()?;
         let isolated = apply_partition(testbed, &grudge)?;
         let description = format!(

@@ -73,6 +73,8 @@ impl Nemesis for Power {
         50..900
     }
 
+    /// Cuts the power of the next group of victims, and leaves them stopped. A group is a choice of
+    /// masters, or `None` for a minion.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         // Start at a random group, so that short runs with different seeds differ.
         if self.next == 0 {
@@ -92,6 +94,8 @@ impl Nemesis for Power {
                     .map(Member::Master)
                     .collect()
             }
+
+            // Only the first minion has a disk of its own whose power can be cut.
             None => vec![Member::Minion(0)],
         };
 
@@ -129,6 +133,7 @@ pub async fn simulate_power_loss(
     testbed: &mut Testbed,
     victims: &[Member],
 ) -> anyhow::Result<Vec<Member>> {
+    // If half of the masters or more go down, no master has a quorum. Mark them all as isolated.
     let masters = victims.iter().filter(|member| matches!(member, Member::Master(_))).count();
     if 2 * masters >= testbed.masters() {
         testbed.isolated.mark(0..testbed.masters());

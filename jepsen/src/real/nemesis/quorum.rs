@@ -38,6 +38,9 @@ impl Nemesis for QuorumLoss {
         50..200
     }
 
+    /// Destroys the data of all masters but one follower, and recovers the cluster from that
+    /// survivor with `saltern-master recover`. No master has a quorum meanwhile, so all are marked
+    /// as isolated.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let survivor = testbed.choose_follower().await;
         self.survivor = Some(survivor);
@@ -45,7 +48,7 @@ impl Nemesis for QuorumLoss {
 
         // Pause the clients, and let the survivor catch up so that no acknowledged write is lost.
         let clients_paused = testbed.site.pause_clients(QUIESCE_TIMEOUT).await;
-        ensure!(clients_paused.is_some(), "clients do not come to rest");
+        ensure!(clients_paused.is_some(), "the clients did not pause in time");
         wait_until_caught_up(testbed, survivor).await?;
 
         // Kill all masters, and wipe all but the survivor.
@@ -66,16 +69,18 @@ impl Nemesis for QuorumLoss {
         let report = plan
             .lines()
             .find_map(|line| line.strip_prefix("report "))
-            .context("there is a report")?;
+            .context("`recover plan` printed no report")?;
         let report: Value = serde_json::from_str(report)?;
-        let cluster = report["cluster"].as_str().context("it names the cluster")?.to_owned();
+        let cluster =
+            report["cluster"].as_str().context("the report has no cluster id")?.to_owned();
         let root_key = testbed.cluster.fleet.root_key_arguments();
         let mut args = vec!["recover", "apply", "--confirm", cluster.as_str()];
         args.extend(root_key.iter().map(String::as_str));
         let applied = testbed.run_master_command(survivor, &args)?;
         ensure!(applied.status.success(), "{}", describe_output(&applied));
 
-        // The survivor must now serve alone, in a later generation. Then the clients may resume.
+        // The survivor must now serve alone. Recovery raises the generation number of the master
+        // list, which proves that it happened. Then the clients may resume.
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.master_list.0;

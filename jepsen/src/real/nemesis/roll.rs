@@ -36,7 +36,8 @@ impl Nemesis for RollingRestart {
         self.next += 1;
         testbed.mark_fault_start();
         change_membership(testbed, MemberChange::Drain, number).await?;
-        let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
+        let process = testbed.cluster.fleet.masters[number].process.as_mut();
+        let process = process.context("the master is not running")?;
         process.terminate();
         let exit = process.wait(UP_TIMEOUT).await;
         testbed.cluster.fleet.masters[number].process = None;

@@ -42,6 +42,8 @@ impl Nemesis for LaggingFollower {
         50..200
     }
 
+    /// Keeps a follower down while the cluster appends `self.entries` log entries, and then
+    /// restarts it. By then it should need a snapshot to catch up.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         let number = testbed.choose_follower().await;
         testbed.kill(number);

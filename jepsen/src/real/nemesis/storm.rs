@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use saltern_wire::testing::swarm::SwarmStats;
 use std::ops::Range;
 
-/// The commands that the nemesis sends to the swarm, in turn.
+/// The commands that the nemesis sends, in turn, to the process that simulates many minions.
 const SWARM_COMMANDS: [&str; 3] = ["cut all", "restart 50%", "restart all"];
 
 /// A nemesis that makes many simulated minions reconnect at the same time.

@@ -55,12 +55,14 @@ impl Nemesis for Usurp {
         3_000..5_000
     }
 
+    /// Tempts a master with a damaged log to form a majority with masters that lag, which would
+    /// lose acknowledged writes. Every other master that holds those writes is killed first.
     async fn inject(&mut self, testbed: &mut Testbed) -> anyhow::Result<InjectedFault> {
         testbed.wait_for_leader().await?;
 
         // Split the masters into three groups. The leader comes first, so it is among those that
         // die.
-        let all = testbed.choose_masters(testbed.masters(), true).await;
+        let all = testbed.choose_masters(testbed.masters(), /* with_leader */ true).await;
         let half = (all.len() - 1) / 2;
         let (dying, rest) = all.split_at(half);
         let damaged = rest[0];
@@ -91,19 +93,20 @@ impl Nemesis for Usurp {
         testbed.start(damaged)?;
         let description =
             format!("usurp: {}: {damage}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
+
+        // The victims are the dying masters and the damaged one.
         let names = testbed.names(&all[..=half]);
         Ok(InjectedFault::new(description, names))
     }
 
     async fn evidence(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
-        let Some((_, _, DataCheck { is_corrupt: found, complaint: said, .. })) = &self.damaged
-        else {
+        let Some((_, _, DataCheck { is_corrupt, complaint, .. })) = &self.damaged else {
             return Ok(None);
         };
         // With a planted bug, `check` may miss the damage. The fault still counts.
-        let happened = dropped > 0 && (*found || testbed.layout.planted.is_some());
-        Ok(happened.then(|| format!("{dropped} packets dropped; check: {}", said.trim())))
+        let happened = dropped > 0 && (*is_corrupt || testbed.layout.planted.is_some());
+        Ok(happened.then(|| format!("{dropped} packets dropped; check: {}", complaint.trim())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {

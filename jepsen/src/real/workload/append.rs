@@ -28,20 +28,23 @@ const APPENDERS: u64 = 3;
 /// The number of clients that read the lists.
 const READERS: u64 = 2;
 
-/// The number of elements in one round. Spread over [`LISTS`] lists, one read then fits on a
-/// screen.
+/// The number of elements appended in one round, after which the workload starts again with empty
+/// lists. It is small enough that one read of all [`LISTS`] lists fits on a screen.
 const ELEMENTS_MAX: u64 = 60;
 
-/// The number of lists. Each is the job list of one swarm minion.
+/// The number of lists to which the workload appends. Each list is the sequence of jobs of one
+/// simulated minion.
 const LISTS: usize = 6;
 
-/// The number of jobs that one read requests. A page must hold all jobs of a round, including those
-/// of other workloads, and some from before the round.
+/// The number of jobs that one read requests. A page must hold all jobs submitted since the lists
+/// were last reset, including those of other workloads, and some older ones.
 const PAGE_SIZE: usize = 600;
 
-/// The time by which the oldest job of a read must precede its round, in microseconds. Each master
-/// creates jids from its own view of the logical time, and these views can differ by the duration
-/// of a fault.
+/// A safety margin in microseconds. A page of jobs counts as complete only if its oldest job is
+/// this much older than the current round of appends.
+///
+/// Each master creates jids from its own view of the logical time, and these views can differ by
+/// the duration of a fault.
 const MARGIN_MICROS: u64 = 20_000_000;
 
 /// The Salt function that the appending jobs run. It has no effect on a minion.
@@ -61,36 +64,40 @@ struct Round {
 type SharedRound = Arc<Mutex<Round>>;
 
 /// Spawns the appending and reading clients into `clients`.
-pub(super) fn start(load: &WorkloadContext, clients: &mut JoinSet<()>) {
+pub(super) fn start(context: &WorkloadContext, clients: &mut JoinSet<()>) {
     let round = SharedRound::default();
     for number in 0..APPENDERS {
-        clients.spawn(append(load.clone(), number, Arc::clone(&round)));
+        clients.spawn(append(context.clone(), number, Arc::clone(&round)));
     }
     for number in 0..READERS {
-        clients.spawn(read(load.clone(), number, Arc::clone(&round)));
+        clients.spawn(read(context.clone(), number, Arc::clone(&round)));
     }
 }
 
 /// Returns the round and the number of the next element to append. Starts a new round if the
-/// current one is full.
+/// current one is full. Each round has fresh lists, made of the jobs opened after its logical time
+/// `since`.
 ///
 /// Returns `None` if a new round is needed but no master reports the cluster's logical time.
-async fn next_element(site: &ClientContext, round: &SharedRound) -> Option<(u64, u64)> {
-    let full = {
+async fn next_element(client_context: &ClientContext, round: &SharedRound) -> Option<(u64, u64)> {
+    let needs_new_round = {
         let round = round.lock();
         round.since.is_none() || round.elements >= ELEMENTS_MAX
     };
 
-    if full {
-        let mut client = site.client_of(0);
+    if needs_new_round {
+        let mut client = client_context.client_of(0);
 
         // Get the logical time from any master that responds. The read is consistent, so every job
         // of the new round is opened later.
-        let mut now = site.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
-        for number in 1..site.masters() {
+        let mut now =
+            client_context.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
+        for number in 1..client_context.masters() {
             if now.is_none() {
-                let mut client = site.client_of(number);
-                now = site.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
+                let mut client = client_context.client_of(number);
+                now = client_context
+                    .read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true"))
+                    .await;
             }
         }
 
@@ -108,72 +115,85 @@ async fn next_element(site: &ClientContext, round: &SharedRound) -> Option<(u64,
     Some((round.number, round.elements))
 }
 
-/// Runs one appending client until the run stops. Each operation submits one job to between two and
-/// four of the minions that serve as lists.
-async fn append(load: WorkloadContext, number: u64, round: SharedRound) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::APPEND + number);
+/// Runs appending client `number` until the test run stops.
+///
+/// Each minion's jobs form a list. An operation appends one element to between two and four lists
+/// at once, by submitting one job to their minions.
+async fn append(context: WorkloadContext, number: u64, round: SharedRound) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::APPEND + number);
     let process = format!("append-{}", number + 1);
-    let all_lists: Vec<&String> = load.swarm.iter().take(LISTS).collect();
-    while !site.stop.is_cancelled() && all_lists.len() > 1 {
-        let permit = site.operation_permit().await;
-        if let Some((round, element)) = next_element(site, &round).await {
+    let all_lists: Vec<&String> = context.swarm.iter().take(LISTS).collect();
+    while !client_context.stop.is_cancelled() && all_lists.len() > 1 {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
+        if let Some((round, element)) = next_element(client_context, &round).await {
             let list_count = rng.random_range(2..=all_lists.len().min(4));
             let lists: BTreeSet<String> =
                 all_lists.sample(&mut rng, list_count).map(|list| (*list).clone()).collect();
             let job = jobs::job_request(FUNCTION, token(round, element), &lists);
-            let started_at = site.now();
+            let started_at = client_context.now();
 
             let (outcome, jid) =
-                match site.write::<_, SubmittedJob>(&mut rng, "/v1/jobs", &job).await {
+                match client_context.write::<_, SubmittedJob>(&mut rng, "/v1/jobs", &job).await {
                     WriteOutcome::Done(response) => {
                         (OpOutcome::Done(response.revision.0), Some(response.value.jid.to_string()))
                     }
                     WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, None),
                     WriteOutcome::Unknown => (OpOutcome::Unknown, None),
                 };
-            site.record(&process, Op::Append { round, element, lists, jid }, outcome, started_at);
+            client_context.record(
+                &process,
+                Op::Append { round, element, lists, jid },
+                outcome,
+                started_at,
+            );
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 60..250).await;
+        client_context.sleep_random(&mut rng, 60..250).await;
     }
 }
 
-/// Runs one reading client until the run stops. Each operation reads the lists of the current round
-/// from a random master.
-async fn read(load: WorkloadContext, number: u64, round: SharedRound) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::APPEND + APPENDERS + number);
+/// Runs reading client `number` until the test run stops. Each operation fetches the job list from
+/// a random master, and records which elements of the current `round` each minion's jobs contain.
+async fn read(context: WorkloadContext, number: u64, round: SharedRound) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::APPEND + APPENDERS + number);
     let process = format!("lists-{}", number + 1);
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
         let (round, since) = {
             let round = round.lock();
             (round.number, round.since)
         };
 
         if let Some(since) = since {
-            let started_at = site.now();
-            let mut client = site.client_of(rng.random_range(0..site.masters()));
+            let started_at = client_context.now();
+            let mut client =
+                client_context.client_of(rng.random_range(0..client_context.masters()));
             let path = format!("/v1/jobs?limit={PAGE_SIZE}");
-            let response = site.read(client.get::<JobPage>(&path, "consistent=true")).await;
+            let response =
+                client_context.read(client.get::<JobPage>(&path, "consistent=true")).await;
 
             // A page that does not cover the whole round counts as a refused read.
             let complete = response.filter(|response| covers_jobs_since(&response.value, since));
             let outcome = complete
                 .as_ref()
                 .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
+
+            // Keep only the lists of this round. A refused read has none.
             let lists = complete
                 .map(|response| {
                     lists_by_round(&response.value.jobs).remove(&round).unwrap_or_default()
                 })
                 .unwrap_or_default();
-            site.record(&process, Op::ReadLists { round, lists }, outcome, started_at);
+            client_context.record(&process, Op::ReadLists { round, lists }, outcome, started_at);
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 150..400).await;
+        client_context.sleep_random(&mut rng, 150..400).await;
     }
 }
 

@@ -18,27 +18,27 @@ const JOBS_MAX: usize = 2_000;
 
 /// Listens to the event stream of master `number` until the run stops, and records the announced
 /// jobs in the history. Reopens the stream whenever it ends.
-pub(super) async fn run(load: WorkloadContext, number: usize) {
-    let site = &load.site;
+pub(super) async fn run(context: WorkloadContext, number: usize) {
+    let client_context = &context.site;
     let process = format!("events-{}", number + 1);
-    while !site.stop.is_cancelled() {
-        let mut client = site.client_of(number);
+    while !client_context.stop.is_cancelled() {
+        let mut client = client_context.client_of(number);
         let opened =
             tokio::time::timeout(OPEN_TIMEOUT, client.events("/v1/events", "", None)).await;
         let Ok(Ok(mut events)) = opened else {
             tokio::select! {
-                () = site.stop.cancelled() => return,
+                () = client_context.stop.cancelled() => return,
                 () = tokio::time::sleep(RETRY_PAUSE) => continue,
             }
         };
 
         // Collect the revision and jid of every new job until the stream ends.
-        let mut started_at = site.now();
+        let mut started_at = client_context.now();
         let mut jobs = Vec::new();
         let mut lagged = false;
         loop {
             let message = tokio::select! {
-                () = site.stop.cancelled() => break,
+                () = client_context.stop.cancelled() => break,
                 message = events.next() => message,
             };
             let Ok(message) = message else { break };
@@ -55,18 +55,19 @@ pub(super) async fn run(load: WorkloadContext, number: usize) {
                 jobs.push((event.revision.0, jid.to_owned()));
             }
 
+            // Split a long stream into several records.
             if jobs.len() >= JOBS_MAX {
                 let op = Op::Stream {
-                    master: load.endpoints[number].master.clone(),
+                    master: context.endpoints[number].master.clone(),
                     lagged,
                     jobs: std::mem::take(&mut jobs),
                 };
-                site.record(&process, op, OpOutcome::Done(0), started_at);
-                started_at = site.now();
+                client_context.record(&process, op, OpOutcome::Done(0), started_at);
+                started_at = client_context.now();
             }
         }
 
-        let op = Op::Stream { master: load.endpoints[number].master.clone(), lagged, jobs };
-        site.record(&process, op, OpOutcome::Done(0), started_at);
+        let op = Op::Stream { master: context.endpoints[number].master.clone(), lagged, jobs };
+        client_context.record(&process, op, OpOutcome::Done(0), started_at);
     }
 }

@@ -133,7 +133,7 @@ mod tests {
             assert_eq!(
                 without_evidence(&all, &refused),
                 [*workload],
-                "what was refused shows nothing"
+                "a refused operation is no evidence"
             );
         }
     }

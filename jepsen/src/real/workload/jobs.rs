@@ -29,33 +29,33 @@ const WAIT: Duration = Duration::from_secs(3);
 /// The maximum number of minions that one job targets.
 const MINIONS_MAX: usize = 6;
 
-/// Runs one client until the run stops. Each operation submits a `test.echo` job with a unique
-/// token to a few random swarm minions, and sometimes waits for the returns.
-pub(super) async fn run(load: WorkloadContext, number: u64) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::JOBS + number);
+/// Runs job client `number` until the test run stops. Each operation submits a `test.echo` job with
+/// a unique argument to a few random simulated minions, and sometimes waits for the returns.
+pub(super) async fn run(context: WorkloadContext, number: u64) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::JOBS + number);
     let process = format!("jobs-{}", number + 1);
     let mut count = 0;
-    while !site.stop.is_cancelled() && !load.swarm.is_empty() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() && !context.swarm.is_empty() {
+        let permit = client_context.operation_permit().await;
         count += 1;
         let token = format!("{process}-{count}");
-        let minion_count = rng.random_range(1..=MINIONS_MAX.min(load.swarm.len()));
+        let minion_count = rng.random_range(1..=MINIONS_MAX.min(context.swarm.len()));
         let minions: BTreeSet<String> =
-            load.swarm.sample(&mut rng, minion_count).cloned().collect();
+            context.swarm.sample(&mut rng, minion_count).cloned().collect();
 
         let job = job_request("test.echo", token.clone(), &minions);
         let expect = digest(&Value::String(token.clone()));
         let expected_job = ExpectedJob { pure: true, minions, expect, ttl_ms: TTL_MS };
-        if let Some(jid) = submit(&load, &process, &token, &job, expected_job, &mut rng).await {
-            load.recent.add(jid);
+        if let Some(jid) = submit(&context, &process, &token, &job, expected_job, &mut rng).await {
+            context.recent.add(jid);
             if rng.random_bool(0.4) {
-                wait(&load, &process, jid, &mut rng).await;
+                wait(&context, &process, jid, &mut rng).await;
             }
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 60..240).await;
+        client_context.sleep_random(&mut rng, 60..240).await;
     }
 }
 
@@ -84,16 +84,16 @@ pub(super) fn job_request(
 ///
 /// Returns the jid if the submission was acknowledged.
 pub(super) async fn submit(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     process: &str,
     token: &str,
     job: &SubmitJobRequest,
     expected: ExpectedJob,
     rng: &mut ChaCha8Rng,
 ) -> Option<JobId> {
-    let site = &load.site;
-    let started_at = site.now();
-    let (outcome, jid) = match site.write::<_, SubmittedJob>(rng, "/v1/jobs", job).await {
+    let client_context = &context.site;
+    let started_at = client_context.now();
+    let (outcome, jid) = match client_context.write::<_, SubmittedJob>(rng, "/v1/jobs", job).await {
         WriteOutcome::Done(response) => {
             (OpOutcome::Done(response.revision.0), Some(response.value.jid))
         }
@@ -101,33 +101,38 @@ pub(super) async fn submit(
         WriteOutcome::Unknown => (OpOutcome::Unknown, None),
     };
     let op = Op::Submit { token: token.into(), job: expected, jid: jid.map(|jid| jid.to_string()) };
-    site.record(process, op, outcome, started_at);
+    client_context.record(process, op, outcome, started_at);
     jid
 }
 
 /// Polls a job until it is done, [`WAIT`] has passed, or the run stops. Every read is recorded in
 /// the history.
-pub(super) async fn wait(load: &WorkloadContext, process: &str, jid: JobId, rng: &mut ChaCha8Rng) {
-    let deadline = load.site.now() + WAIT;
-    while load.site.now() < deadline && !load.site.stop.is_cancelled() {
-        if read(load, process, jid, rng).await {
+pub(super) async fn wait(
+    context: &WorkloadContext,
+    process: &str,
+    jid: JobId,
+    rng: &mut ChaCha8Rng,
+) {
+    let deadline = context.site.now() + WAIT;
+    while context.site.now() < deadline && !context.site.stop.is_cancelled() {
+        if read(context, process, jid, rng).await {
             return;
         }
-        load.site.sleep_random(rng, 60..160).await;
+        context.site.sleep_random(rng, 60..160).await;
     }
 }
 
 /// Reads a job consistently from a random master and records the result in the history. Returns
 /// whether the job is done, which is `false` if the read fails.
 pub(super) async fn read(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     process: &str,
     jid: JobId,
     rng: &mut ChaCha8Rng,
 ) -> bool {
-    let site = &load.site;
-    let started_at = site.now();
-    let mut client = site.client_of(rng.random_range(0..site.masters()));
+    let client_context = &context.site;
+    let started_at = client_context.now();
+    let mut client = client_context.client_of(rng.random_range(0..client_context.masters()));
 
     let path = format!("/v1/jobs/{jid}");
     let result = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
@@ -136,17 +141,22 @@ pub(super) async fn read(
         Ok(Ok(response)) => {
             let job = to_history_job(&response.value);
             let done = job.as_ref().is_some_and(|job| job.done);
-            site.record(process, op(job), OpOutcome::Done(response.revision.0), started_at);
+            client_context.record(
+                process,
+                op(job),
+                OpOutcome::Done(response.revision.0),
+                started_at,
+            );
             done
         }
         // "Not found" is a valid result of the read, not a failure.
         Ok(Err(ClientError::Refused { failure })) if failure.code == ApiErrorCode::NotFound => {
-            site.record(process, op(None), OpOutcome::Done(0), started_at);
+            client_context.record(process, op(None), OpOutcome::Done(0), started_at);
             false
         }
         Ok(Err(_)) | Err(_) => {
-            site.record(process, op(None), OpOutcome::Refused, started_at);
-            site.sleep_random(rng, 40..80).await;
+            client_context.record(process, op(None), OpOutcome::Refused, started_at);
+            client_context.sleep_random(rng, 40..80).await;
             false
         }
     }
@@ -164,7 +174,7 @@ pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
 }
 
 /// Converts a master's view of a job into the form that the history stores. Returns `None` if the
-/// job has no workload token.
+/// job's arguments lack the unique token with which workloads mark their jobs.
 pub fn to_history_job(view: &JobView) -> Option<ObservedJob> {
     let token = token_of(&view.summary.function, &view.summary.arguments)?;
     let returned = |returned: &saltern_wire::api::ReturnView| {

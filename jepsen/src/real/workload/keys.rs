@@ -14,27 +14,27 @@ use std::collections::BTreeMap;
 /// key is gone until its minion submits it again.
 const DECISIONS: [&str; 5] = ["accept", "reject", "accept", "reject", "delete"];
 
-/// Applies random key decisions to random guest minions until the run stops, and reads the key list
-/// after about half of them.
-pub(super) async fn run(load: WorkloadContext) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::KEYS);
-    while !site.stop.is_cancelled() {
+/// Accepts, rejects or deletes the keys of random guest minions (those reserved for this workload)
+/// until the test run stops. Reads the key list after about half of these decisions.
+pub(super) async fn run(context: WorkloadContext) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::KEYS);
+    while !client_context.stop.is_cancelled() {
         let (Some(minion), Some(decision)) =
-            (load.guests.choose(&mut rng), DECISIONS.choose(&mut rng))
+            (context.guests.choose(&mut rng), DECISIONS.choose(&mut rng))
         else {
             return;
         };
 
-        let permit = site.operation_permit().await;
-        decide(&load, "keys", minion, decision, &mut rng).await;
+        let permit = client_context.operation_permit().await;
+        decide(&context, "keys", minion, decision, &mut rng).await;
         if rng.random_bool(0.5) {
-            let master = rng.random_range(0..site.masters());
-            read(&load, "keys", master).await;
+            let master = rng.random_range(0..client_context.masters());
+            read(&context, "keys", master).await;
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 30..150).await;
+        client_context.sleep_random(&mut rng, 30..150).await;
     }
 }
 
@@ -44,18 +44,18 @@ pub(super) async fn run(load: WorkloadContext) {
 /// Returns whether the cluster gave a definite response, including that there was nothing to
 /// change.
 pub(super) async fn decide(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     process: &str,
     minion: &str,
     decision: &str,
     rng: &mut ChaCha8Rng,
 ) -> bool {
-    let site = &load.site;
+    let client_context = &context.site;
     let path = format!("/v1/keys/{decision}");
     let body = KeyDecision { select: KeySelection::Glob(minion.to_owned()), include_decided: true };
-    let started_at = site.now();
+    let started_at = client_context.now();
 
-    let written = site.write::<_, KeyChanges>(rng, &path, &body).await;
+    let written = client_context.write::<_, KeyChanges>(rng, &path, &body).await;
     let (outcome, changed) = match written {
         WriteOutcome::Done(response) => {
             (OpOutcome::Done(response.revision.0), !response.value.changed.is_empty())
@@ -69,22 +69,23 @@ pub(super) async fn decide(
 
     let known = matches!(outcome, OpOutcome::Done(_));
     let op = Op::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
-    site.record(process, op, outcome, started_at);
+    client_context.record(process, op, outcome, started_at);
     known
 }
 
-/// Reads all keys consistently from one master and records the result in the history under the
-/// client name `process`.
-pub(super) async fn read(load: &WorkloadContext, process: &str, master: usize) {
-    let site = &load.site;
-    let started_at = site.now();
-    let mut client = site.client_of(master);
-    let response = site.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
+/// Reads all minion keys consistently from the master with index `master`, and records the result
+/// in the history under the client name `process`.
+pub(super) async fn read(context: &WorkloadContext, process: &str, master: usize) {
+    let client_context = &context.site;
+    let started_at = client_context.now();
+    let mut client = client_context.client_of(master);
+    let response =
+        client_context.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
     let outcome = response
         .as_ref()
         .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
     let keys = response.map(|response| states(&response.value)).unwrap_or_default();
-    site.record(process, Op::ReadKeys { keys }, outcome, started_at);
+    client_context.record(process, Op::ReadKeys { keys }, outcome, started_at);
 }
 
 /// Returns the state of each key in lower case, such as `accepted`, by minion id.

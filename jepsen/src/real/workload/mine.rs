@@ -23,44 +23,64 @@ const WAIT: Duration = Duration::from_secs(4);
 
 /// Runs the mine client until the run stops. Each step increments one minion's number, has the
 /// minion send it to the mine, and reads the numbers of three random minions.
-pub(super) async fn run(load: WorkloadContext) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::MINE);
-    let mut counters = vec![0_u64; load.workers.len()];
+pub(super) async fn run(context: WorkloadContext) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::MINE);
+    let mut counters = vec![0_u64; context.workers.len()];
 
     // This client keeps one read session across all masters. It passes the revision of each
     // response with the next request.
-    let mut session = site.client(&mut rng, None);
-    while !site.stop.is_cancelled() && !counters.is_empty() {
-        let permit = site.operation_permit().await;
+    let mut session = client_context.client(&mut rng, None);
+    while !client_context.stop.is_cancelled() && !counters.is_empty() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
         let number = rng.random_range(0..counters.len());
         counters[number] += 1;
-        let minion = &load.workers[number];
+        let minion = &context.workers[number];
         let counter = counters[number];
-        let started_at = site.now();
-        let outcome = send(site, minion, counter, &mut rng).await;
-        site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, started_at);
+        let started_at = client_context.now();
+        let outcome = send(client_context, minion, counter, &mut rng).await;
+        client_context.record(
+            "mine",
+            Op::MineSend { minion: minion.clone(), counter },
+            outcome,
+            started_at,
+        );
 
         // Read either consistently or within the session.
         for _ in 0..3 {
-            let minion = &load.workers[rng.random_range(0..load.workers.len())];
+            let minion = &context.workers[rng.random_range(0..context.workers.len())];
             if rng.random_bool(0.5) {
-                let mut client = site.client_of(rng.random_range(0..site.masters()));
-                read(site, "mine-reads", minion, true, &mut client).await;
+                let mut client =
+                    client_context.client_of(rng.random_range(0..client_context.masters()));
+                read(client_context, "mine-reads", minion, /* consistent */ true, &mut client)
+                    .await;
             } else {
-                read(site, "mine-session", minion, false, &mut session).await;
+                read(
+                    client_context,
+                    "mine-session",
+                    minion,
+                    /* consistent */ false,
+                    &mut session,
+                )
+                .await;
             }
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 50..200).await;
+        client_context.sleep_random(&mut rng, 50..200).await;
     }
 }
 
 /// Writes `counter` to the minion's counter file, and runs a job that sends the file's contents to
 /// the mine. Returns `Done` if the minion confirms the send in time, and otherwise `Unknown`.
-async fn send(site: &ClientContext, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> OpOutcome {
-    let counter_file = site.dir.join(format!("fact-{minion}"));
+async fn send(
+    client_context: &ClientContext,
+    minion: &str,
+    counter: u64,
+    rng: &mut ChaCha8Rng,
+) -> OpOutcome {
+    let counter_file = client_context.dir.join(format!("fact-{minion}"));
     if let Err(error) = write_counter_file(&counter_file, counter) {
         tracing::error!(%error, "the fact of {minion} cannot be written");
         return OpOutcome::Unknown;
@@ -70,9 +90,11 @@ async fn send(site: &ClientContext, minion: &str, counter: u64, rng: &mut ChaCha
         jobs::job_request("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
     job.arguments.push(format!("cat {}", counter_file.display()).into());
     job.keywords.insert("mine_function".into(), "cmd.run".into());
-    let written = site.write::<_, SubmittedJob>(rng, "/v1/jobs", &job).await;
+    let written = client_context.write::<_, SubmittedJob>(rng, "/v1/jobs", &job).await;
     let WriteOutcome::Done(submitted) = written else { return OpOutcome::Unknown };
-    match tokio::time::timeout(WAIT, wait_for_commit(site, submitted.value.jid, rng)).await {
+    match tokio::time::timeout(WAIT, wait_for_commit(client_context, submitted.value.jid, rng))
+        .await
+    {
         Ok(Some(revision)) => OpOutcome::Done(revision),
         Ok(None) | Err(_) => OpOutcome::Unknown,
     }
@@ -89,10 +111,15 @@ fn write_counter_file(path: &Path, counter: u64) -> std::io::Result<()> {
 /// Polls a `mine.send` job until it is done. Returns the revision of the last read if the minion
 /// returned `true`, which means that its mine value is committed. Returns `None` for any other
 /// result.
-async fn wait_for_commit(site: &ClientContext, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64> {
+async fn wait_for_commit(
+    client_context: &ClientContext,
+    jid: JobId,
+    rng: &mut ChaCha8Rng,
+) -> Option<u64> {
     loop {
-        let mut client = site.client(rng, None);
-        let response = site.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
+        let mut client = client_context.client(rng, None);
+        let response =
+            client_context.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
         if let Some(response) =
             response.filter(|response| response.value.summary.state == JobState::Done)
         {
@@ -107,22 +134,22 @@ async fn wait_for_commit(site: &ClientContext, jid: JobId, rng: &mut ChaCha8Rng)
 /// Reads the number of `minion` from the mine and records the result in the history. Pauses briefly
 /// if the read fails.
 async fn read(
-    site: &ClientContext,
+    client_context: &ClientContext,
     process: &str,
     minion: &str,
     consistent: bool,
     client: &mut Client,
 ) {
-    let started_at = site.now();
+    let started_at = client_context.now();
     let path = format!("/v1/mine?kind=glob&target={minion}&function={FUNCTION}");
     let parameters = if consistent { "consistent=true" } else { "" };
-    let response = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
+    let response = client_context.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
     let outcome = response
         .as_ref()
         .map_or(OpOutcome::Refused, |response| OpOutcome::Done(response.revision.0));
     let counter = response.as_ref().and_then(|response| numbers(&response.value).remove(minion));
     let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
-    site.record(process, op, outcome, started_at);
+    client_context.record(process, op, outcome, started_at);
     if response.is_none() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -20,7 +20,7 @@
 //! Every key, register and mine value has exactly one writer, so the checkers know which values a
 //! read may return. A write is retried until its outcome is known. When the run ends, each client
 //! finishes its current operation and stops. A client takes a permit before each operation
-//! ([`Site::operation_permit`]), which lets a nemesis pause all clients.
+//! ([`ClientContext::operation_permit`]), which lets a nemesis pause all clients.
 
 pub mod append;
 pub mod events;
@@ -59,7 +59,7 @@ const SWARM_PREFIX: &str = "web";
 pub enum Workload {
     /// Writes increasing values to cluster settings ([`registers`]).
     Registers,
-    /// Reads the registers in every consistency mode ([`reads`]).
+    /// Reads the settings that the register workload writes, in every consistency mode ([`reads`]).
     Reads,
     /// Accepts, rejects and deletes minion keys ([`keys`]).
     Keys,
@@ -77,14 +77,14 @@ pub enum Workload {
     Events,
     /// Accepts and rejects keys, and authenticates with them ([`revoke`]).
     Revoke,
-    /// Submits bursts of jobs to the whole swarm ([`storms`]).
+    /// Submits bursts of jobs to all simulated minions ([`storms`]).
     Storms,
     /// Pushes directories of files concurrently ([`pushes`]).
     Pushes,
 }
 
 impl Workload {
-    /// Returns the name of this workload in test mixes and reports.
+    /// Returns the name by which test configurations and reports refer to this workload.
     pub fn name(self) -> &'static str {
         match self {
             Self::Registers => "registers",
@@ -185,6 +185,7 @@ impl WorkloadContext {
     /// leader changes. `readers` is the number of clients for [`Workload::Reads`]. All of them end
     /// when the run stops.
     pub fn start(&self, kinds: &[Workload], readers: u64, clients: &mut JoinSet<()>) {
+        // `drop` only discards a task's abort handle. The task keeps running in `clients`.
         for kind in kinds {
             match kind {
                 Workload::Registers => {
@@ -198,6 +199,7 @@ impl WorkloadContext {
                     }
                 }
                 Workload::Keys => drop(clients.spawn(keys::run(self.clone()))),
+                // Enrol new minion keys, which form a grow-only set.
                 Workload::Set => {
                     for number in 0..set::CLIENTS {
                         clients.spawn(set::run(self.clone(), number));
@@ -209,6 +211,8 @@ impl WorkloadContext {
                         clients.spawn(jobs::run(self.clone(), number));
                     }
                 }
+
+                // Run jobs that record each of their starts on disk.
                 Workload::Starts => {
                     for number in 0..starts::CLIENTS {
                         clients.spawn(starts::run(self.clone(), number));
@@ -222,11 +226,15 @@ impl WorkloadContext {
                         clients.spawn(events::run(self.clone(), number));
                     }
                 }
+
+                // Accept and reject keys, and authenticate with them.
                 Workload::Revoke => {
                     for number in 0..revoke::CLIENTS {
                         clients.spawn(revoke::run(self.clone(), number));
                     }
                 }
+
+                // Submit bursts of jobs to many minions.
                 Workload::Storms => drop(clients.spawn(storms::run(self.clone()))),
             }
         }
@@ -235,8 +243,8 @@ impl WorkloadContext {
     }
 }
 
-/// The first random number stream of each workload. A client adds its own number, so that each
-/// client has a separate stream. Stream 1 belongs to the nemeses.
+/// The base id of each workload's stream of random numbers. A client adds its own number, so that
+/// each client draws from a separate stream. Stream 1 belongs to the nemeses, which inject faults.
 pub(super) mod stream {
     pub const REGISTERS: u64 = 100;
     pub const READS: u64 = 200;

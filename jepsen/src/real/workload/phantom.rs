@@ -70,6 +70,8 @@ impl Phantoms {
                 Session::open(link, &phantom.credentials, &SystemEntropy, KEY_STATUS_TIMEOUT)
                     .await?;
 
+            // `Attach` is a minion's first message after the handshake. The master answers it with
+            // the key's status. Most of its values are placeholders here.
             let attach = Attach {
                 version: env!("CARGO_PKG_VERSION").into(),
                 incarnation: phantom.incarnation,

@@ -33,51 +33,76 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Spawns the pushing clients into `clients`. They share one counter for the push numbers.
-pub(super) fn start(load: &WorkloadContext, clients: &mut JoinSet<()>) {
+pub(super) fn start(context: &WorkloadContext, clients: &mut JoinSet<()>) {
     let numbers = Arc::new(AtomicU64::new(0));
     for client in 0..CLIENTS {
-        clients.spawn(run(load.site.clone(), client, Arc::clone(&numbers)));
+        clients.spawn(run(context.site.clone(), client, Arc::clone(&numbers)));
     }
 }
 
-/// Runs one pushing client until the run stops. `numbers` hands out a unique number for each push.
-async fn run(site: ClientContext, client: u64, numbers: Arc<AtomicU64>) {
-    let mut rng = site.rng(stream::PUSHES + client);
+/// Runs one client that pushes revisions of the file server's tree until the run stops. `numbers`
+/// hands out a unique number for each push.
+async fn run(client_context: ClientContext, client: u64, numbers: Arc<AtomicU64>) {
+    let mut rng = client_context.rng(stream::PUSHES + client);
     let process = format!("pushes-{}", client + 1);
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
         let number = numbers.fetch_add(1, Ordering::Relaxed);
-        let started_at = site.now();
-        let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
+        let started_at = client_context.now();
+        let pushed =
+            push(&client_context, rng.random_range(0..client_context.masters()), number).await;
         let commit = pushed
             .inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged"))
             .ok();
+
+        // A failed push may still have been committed.
         let outcome = if commit.is_some() { OpOutcome::Done(0) } else { OpOutcome::Unknown };
-        site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, started_at);
+        client_context.record(
+            &process,
+            Op::Push { number, commit: commit.clone() },
+            outcome,
+            started_at,
+        );
 
         // Read the revision at once from a master that may still be fetching it. The master must
         // serve all of the revision or none of it.
         if let Some(commit) = commit
-            && let Some(found) =
-                read(&site, rng.random_range(0..site.masters()), number, &commit).await
+            && let Some(contents) = read(
+                &client_context,
+                rng.random_range(0..client_context.masters()),
+                number,
+                &commit,
+            )
+            .await
         {
-            site.history.note(&process, Op::ReadRevision { number, found }, 0, site.now());
+            client_context.history.note(
+                &process,
+                Op::ReadRevision { number, found: contents },
+                0,
+                client_context.now(),
+            );
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 0..400).await;
+        client_context.sleep_random(&mut rng, 0..400).await;
     }
 }
 
-/// Returns the environment for push `number`. It changes before any pushed revision would expire.
+/// Returns the Salt file environment into which push `number` goes. A new environment is used every
+/// [`REVISIONS_KEPT`] pushes, so that no pushed revision expires.
 fn environment(number: u64) -> String {
     format!("round-{}", number / REVISIONS_KEPT as u64)
 }
 
 /// Pushes a directory whose files contain `number` through one master. Returns the git commit of
 /// the new revision, or an error if the push was not acknowledged.
-async fn push(site: &ClientContext, master: usize, number: u64) -> anyhow::Result<String> {
-    let tree = tempfile::tempdir_in(&site.dir)?;
+async fn push(
+    client_context: &ClientContext,
+    master: usize,
+    number: u64,
+) -> anyhow::Result<String> {
+    let tree = tempfile::tempdir_in(&client_context.dir)?;
     std::fs::create_dir(tree.path().join("directory"))?;
     for file in FILES {
         std::fs::write(tree.path().join(file), format!("{file} {number}"))?;
@@ -86,7 +111,7 @@ async fn push(site: &ClientContext, master: usize, number: u64) -> anyhow::Resul
     let mut command = tokio::process::Command::new(Binaries::find()?.cli);
     command.args(["files", "push", "-o", "json", "--env", &environment(number)]).arg(tree.path());
     command
-        .env("SALTERN_SERVER", format!("unix://{}", site.socket(master).display()))
+        .env("SALTERN_SERVER", format!("unix://{}", client_context.socket(master).display()))
         .kill_on_drop(true);
     let output = tokio::time::timeout(PUSH_TIMEOUT, command.output()).await??;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -97,13 +122,13 @@ async fn push(site: &ClientContext, master: usize, number: u64) -> anyhow::Resul
 /// Reads each file of push `number` at `commit` from one master, and returns the push number
 /// written in each. Returns `None` if the master does not serve all the files.
 async fn read(
-    site: &ClientContext,
+    client_context: &ClientContext,
     master: usize,
     number: u64,
     commit: &str,
 ) -> Option<Vec<String>> {
-    let mut client = site.client_of(master);
-    let mut found = Vec::new();
+    let mut client = client_context.client_of(master);
+    let mut contents = Vec::new();
     for file in FILES {
         let path = format!(
             "/v1/files/content?tree=files&environment={}&at={commit}&path={file}",
@@ -111,29 +136,34 @@ async fn read(
         );
         let reply = tokio::time::timeout(READ_TIMEOUT, client.download(&path)).await.ok()?.ok()?;
         let bytes = reply.bytes(1024, READ_TIMEOUT).await.ok()?;
-        found.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
+        contents.push(String::from_utf8_lossy(&bytes).trim_start_matches(file).trim().to_owned());
     }
-    Some(found)
+    Some(contents)
 }
 
 /// Reads every acknowledged push from every master and records the contents in the history.
 ///
 /// A revision that a master still does not serve after [`CATCH_UP_TIMEOUT`] gets no record, which
 /// the checker reports as missing.
-pub async fn read_all(load: &WorkloadContext) {
-    let site = &load.site;
-    let deadline = site.now() + CATCH_UP_TIMEOUT;
-    for operation in site.history.operations() {
+pub async fn read_all(context: &WorkloadContext) {
+    let client_context = &context.site;
+    let deadline = client_context.now() + CATCH_UP_TIMEOUT;
+    for operation in client_context.history.operations() {
         let Op::Push { number, commit: Some(commit) } = operation.op else { continue };
-        for (master, port) in load.endpoints.iter().enumerate() {
-            let mut found = read(site, master, number, &commit).await;
-            while found.is_none() && site.now() < deadline {
+        for (master, endpoint) in context.endpoints.iter().enumerate() {
+            let mut contents = read(client_context, master, number, &commit).await;
+            while contents.is_none() && client_context.now() < deadline {
                 tokio::time::sleep(Duration::from_millis(200)).await;
-                found = read(site, master, number, &commit).await;
+                contents = read(client_context, master, number, &commit).await;
             }
 
-            if let Some(found) = found {
-                site.history.note(&port.master, Op::ReadRevision { number, found }, 0, site.now());
+            if let Some(contents) = contents {
+                client_context.history.note(
+                    &endpoint.master,
+                    Op::ReadRevision { number, found: contents },
+                    0,
+                    client_context.now(),
+                );
             }
         }
     }

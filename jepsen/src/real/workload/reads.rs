@@ -9,11 +9,11 @@ use saltern_history::ReadMode;
 /// The default number of reading clients. The command line can request more.
 pub const CLIENTS: u64 = 6;
 
-/// Runs one reading client until the run stops. Each operation reads the registers or a recent job
-/// from a random master.
-pub(super) async fn run(load: WorkloadContext, number: u64) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::READS + number);
+/// Runs one reading client until the run stops. Each operation reads the registers (cluster
+/// settings that the test writes) or a recent job from a random master.
+pub(super) async fn run(context: WorkloadContext, number: u64) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::READS + number);
 
     // Each client has one read session, which passes the newest revision that it has seen from
     // master to master. Reads in the other modes are recorded under a different name, because they
@@ -21,16 +21,20 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
     let session = format!("session-{}", number + 1);
     let process = format!("reads-{}", number + 1);
     let mut newest_revision = 0;
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
-        let master = rng.random_range(0..site.masters());
+    while !client_context.stop.is_cancelled() {
+        let permit = client_context.operation_permit().await;
+        let master = rng.random_range(0..client_context.masters());
+
+        // Each read records itself in the history. Only a session read asks for a minimum revision
+        // (Raft log index). The others pass 0 and discard the revision that is returned.
         match rng.random_range(0..8_u32) {
             0..3 => drop(
-                registers::read(&load, &process, master, ReadMode::Consistent, 0, &mut rng).await,
+                registers::read(&context, &process, master, ReadMode::Consistent, 0, &mut rng)
+                    .await,
             ),
             3..6 => {
                 let revision = registers::read(
-                    &load,
+                    &context,
                     &session,
                     master,
                     ReadMode::Session,
@@ -40,15 +44,17 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
                 .await;
                 newest_revision = newest_revision.max(revision);
             }
-            6 => drop(registers::read(&load, &process, master, ReadMode::Local, 0, &mut rng).await),
+            6 => drop(
+                registers::read(&context, &process, master, ReadMode::Local, 0, &mut rng).await,
+            ),
             _ => {
-                if let Some(jid) = load.recent.all().choose(&mut rng) {
-                    jobs::read(&load, &process, *jid, &mut rng).await;
+                if let Some(jid) = context.recent.all().choose(&mut rng) {
+                    jobs::read(&context, &process, *jid, &mut rng).await;
                 }
             }
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 2..10).await;
+        client_context.sleep_random(&mut rng, 2..10).await;
     }
 }

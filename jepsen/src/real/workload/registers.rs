@@ -31,18 +31,21 @@ pub const NAMES: [(&str, u64); 10] = [
 /// The number of writes per read-back: a writer reads back every value that is a multiple of this.
 const READ_BACK_EVERY: u64 = 4;
 
-/// Runs the only writer of register `number` until the run stops. It writes increasing values and
-/// sometimes reads one back from a random master.
-pub(super) async fn run(load: WorkloadContext, number: usize) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::REGISTERS + number as u64);
+/// Runs the only writer of register `number` until the run stops. A register is a cluster setting,
+/// and a revision is a Raft log index. The client writes increasing values and sometimes reads one
+/// back from a random master.
+pub(super) async fn run(context: WorkloadContext, number: usize) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::REGISTERS + number as u64);
     let (name, mut value) = NAMES[number];
     let process = format!("register-{}", number + 1);
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
         value += 1;
-        let started_at = site.now();
-        let written = site.put::<_, Value>(&mut rng, &format!("/v1/config/{name}"), &value).await;
+        let started_at = client_context.now();
+        let written =
+            client_context.put::<_, Value>(&mut rng, &format!("/v1/config/{name}"), &value).await;
         let (outcome, revision) = match &written {
             WriteOutcome::Done(response) => {
                 (OpOutcome::Done(response.revision.0), response.revision.0)
@@ -50,7 +53,7 @@ pub(super) async fn run(load: WorkloadContext, number: usize) {
             WriteOutcome::Refused | WriteOutcome::Denied => (OpOutcome::Refused, 0),
             WriteOutcome::Unknown => (OpOutcome::Unknown, 0),
         };
-        site.record(
+        client_context.record(
             &process,
             Op::SetRegister { register: name.into(), value },
             outcome,
@@ -59,37 +62,38 @@ pub(super) async fn run(load: WorkloadContext, number: usize) {
 
         // Read-your-writes: any master must show this write when given its revision.
         if revision > 0 && value.is_multiple_of(READ_BACK_EVERY) {
-            let master = rng.random_range(0..site.masters());
-            read(&load, &process, master, ReadMode::Session, revision, &mut rng).await;
+            let master = rng.random_range(0..client_context.masters());
+            read(&context, &process, master, ReadMode::Session, revision, &mut rng).await;
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 1..12).await;
+        client_context.sleep_random(&mut rng, 1..12).await;
     }
 }
 
-/// Reads all registers from one master and records the result in the history under the client name
-/// `process`. A session read requires at least the revision `at_least`, unless that is 0.
+/// Reads all registers (the cluster settings that this workload writes) from the master with index
+/// `master`, and records the result in the history under the client name `process`.
 ///
-/// Returns the revision of the response, or 0 if the read failed.
+/// With [`ReadMode::Session`], the master must have reached the revision `at_least`, unless that
+/// is 0. Returns the revision of the response, or 0 if the read failed.
 pub(super) async fn read(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     process: &str,
     master: usize,
     mode: ReadMode,
     at_least: u64,
     rng: &mut ChaCha8Rng,
 ) -> u64 {
-    let site = &load.site;
+    let client_context = &context.site;
     let parameters = match mode {
         ReadMode::Consistent => "consistent=true".to_owned(),
         ReadMode::Session if at_least > 0 => format!("revision={at_least}"),
         ReadMode::Session | ReadMode::Local => String::new(),
     };
-    let started_at = site.now();
+    let started_at = client_context.now();
 
-    let mut client = site.client_of(master);
-    let response = site.read(client.get::<Value>("/v1/config", &parameters)).await;
+    let mut client = client_context.client_of(master);
+    let response = client_context.read(client.get::<Value>("/v1/config", &parameters)).await;
     let (outcome, stale, values) = match &response {
         Some(response) => (
             OpOutcome::Done(response.revision.0),
@@ -99,9 +103,14 @@ pub(super) async fn read(
         None => (OpOutcome::Refused, false, BTreeMap::new()),
     };
 
-    site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, started_at);
+    client_context.record(
+        process,
+        Op::ReadRegisters { mode, at_least, stale, values },
+        outcome,
+        started_at,
+    );
     if response.is_none() {
-        site.sleep_random(rng, 40..80).await;
+        client_context.sleep_random(rng, 40..80).await;
     }
 
     response.map_or(0, |response| response.revision.0)

@@ -19,31 +19,32 @@ const AUTHENTICATIONS: std::ops::Range<u32> = 2..5;
 /// The time to keep trying to submit a new key to a master.
 const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs one client until the run stops. It submits the key of a fake minion, then alternately
-/// accepts and rejects the key and authenticates with it after each decision.
-pub(super) async fn run(load: WorkloadContext, number: u64) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::REVOKE + number);
+/// Runs one client until the run stops. It submits the key of a fake minion (a phantom), then
+/// alternately accepts and rejects the key and authenticates with it after each decision.
+pub(super) async fn run(context: WorkloadContext, number: u64) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::REVOKE + number);
     let process = format!("revoke-{}", number + 1);
-    let Ok(phantom) = load.phantoms.create(&format!("phantom-{}", number + 1), &mut rng) else {
+    let Ok(phantom) = context.phantoms.create(&format!("phantom-{}", number + 1), &mut rng) else {
         return;
     };
 
     // The cluster must have the key before it can be accepted.
-    let deadline = site.now() + ENROL_TIMEOUT;
-    while enrol(&load, &phantom, &mut rng).await.is_err() {
-        if site.now() > deadline || site.stop.is_cancelled() {
+    let deadline = client_context.now() + ENROL_TIMEOUT;
+    while enrol(&context, &phantom, &mut rng).await.is_err() {
+        if client_context.now() > deadline || client_context.stop.is_cancelled() {
             return;
         }
-        site.sleep_random(&mut rng, 100..300).await;
+        client_context.sleep_random(&mut rng, 100..300).await;
     }
 
     let mut decision = "accept";
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
-        keys::decide(&load, &process, &phantom.id, decision, &mut rng).await;
+    while !client_context.stop.is_cancelled() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
+        keys::decide(&context, &process, &phantom.id, decision, &mut rng).await;
         for _ in 0..rng.random_range(AUTHENTICATIONS) {
-            authenticate(&load, &process, &phantom, &mut rng).await;
+            authenticate(&context, &process, &phantom, &mut rng).await;
         }
 
         decision = if decision == "accept" { "reject" } else { "accept" };
@@ -51,40 +52,41 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
 
         // Stay below the masters' limit on attaches per key and second
         // (cluster/delivery/src/sessions/limits.rs).
-        site.sleep_random(&mut rng, 300..900).await;
+        client_context.sleep_random(&mut rng, 300..900).await;
     }
 }
 
 /// Submits the key of the fake minion `phantom` to a random master.
 async fn enrol(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     phantom: &Phantom,
     rng: &mut ChaCha8Rng,
 ) -> anyhow::Result<()> {
-    let port = &load.endpoints[rng.random_range(0..load.endpoints.len())];
-    load.phantoms.request_key_status(phantom, port).await.map(drop)
+    let endpoint = &context.endpoints[rng.random_range(0..context.endpoints.len())];
+    context.phantoms.request_key_status(phantom, endpoint).await.map(drop)
 }
 
 /// Authenticates as the fake minion `phantom` at a random master. Records whether the master
 /// treated the key as accepted, and whether that master may have been cut off from a majority at
 /// the time.
 async fn authenticate(
-    load: &WorkloadContext,
+    context: &WorkloadContext,
     process: &str,
     phantom: &Phantom,
     rng: &mut ChaCha8Rng,
 ) {
-    let site = &load.site;
-    let number = rng.random_range(0..load.endpoints.len());
-    let started_at = site.now();
-    let isolated_before = load.isolated.contains(number);
-    let status = load.phantoms.request_key_status(phantom, &load.endpoints[number]).await;
-    let isolated = isolated_before || load.isolated.contains(number);
+    let client_context = &context.site;
+    let master_index = rng.random_range(0..context.endpoints.len());
+    let started_at = client_context.now();
+    let isolated_before = context.isolated.contains(master_index);
+    let status =
+        context.phantoms.request_key_status(phantom, &context.endpoints[master_index]).await;
+    let isolated = isolated_before || context.isolated.contains(master_index);
     let accepted = matches!(status, Ok(KeyStatus::Accepted { .. }));
     let outcome = if status.is_ok() { OpOutcome::Done(0) } else { OpOutcome::Refused };
     let minion = phantom.id.clone();
-    let master = load.endpoints[number].master.clone();
-    site.record(
+    let master = context.endpoints[master_index].master.clone();
+    client_context.record(
         process,
         Op::Authenticate { minion, master, apart: isolated, accepted },
         outcome,

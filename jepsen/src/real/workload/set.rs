@@ -19,31 +19,32 @@ const KEYS_MAX: u64 = 150;
 /// The time to keep submitting a key before its outcome is recorded as unknown.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs one client that adds up to [`KEYS_MAX`] new keys to the cluster, or fewer if the run stops
-/// first.
-pub(super) async fn run(load: WorkloadContext, number: u64) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::SET + number);
+/// Runs one client that adds up to [`KEYS_MAX`] new minion keys to the cluster, or fewer if the run
+/// stops first. Each key belongs to a fake minion (a phantom).
+pub(super) async fn run(context: WorkloadContext, number: u64) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::SET + number);
     let process = format!("set-{}", number + 1);
     for count in 1..=KEYS_MAX {
-        if site.stop.is_cancelled() {
+        if client_context.stop.is_cancelled() {
             return;
         }
 
-        let permit = site.operation_permit().await;
-        let Ok(phantom) = load.phantoms.create(&format!("{process}-{count}"), &mut rng) else {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
+        let Ok(phantom) = context.phantoms.create(&format!("{process}-{count}"), &mut rng) else {
             return;
         };
 
         // Submit the key to random masters until one reports its status, which proves the commit.
-        let started_at = site.now();
+        let started_at = client_context.now();
         let mut outcome = OpOutcome::Unknown;
         let mut master = String::new();
-        while site.now() < started_at + RESOLVE_TIMEOUT {
-            let Some(endpoint) = load.endpoints.choose(&mut rng) else { return };
+        while client_context.now() < started_at + RESOLVE_TIMEOUT {
+            let Some(endpoint) = context.endpoints.choose(&mut rng) else { return };
             master.clone_from(&endpoint.master);
 
-            match load.phantoms.request_key_status(&phantom, endpoint).await {
+            match context.phantoms.request_key_status(&phantom, endpoint).await {
                 Ok(status) => {
                     tracing::trace!(standing = ?status, "shown");
                     outcome = OpOutcome::Done(0);
@@ -55,21 +56,21 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
         }
 
         let minion = phantom.id.clone();
-        site.record(&process, Op::Enrol { minion, master }, outcome, started_at);
+        client_context.record(&process, Op::Enrol { minion, master }, outcome, started_at);
         drop(permit);
-        site.sleep_random(&mut rng, 100..400).await;
+        client_context.sleep_random(&mut rng, 100..400).await;
     }
 }
 
 /// Repeatedly reads all keys from random masters and records them, until the run stops.
-pub(super) async fn read(load: WorkloadContext) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::SET + CLIENTS);
-    while !site.stop.is_cancelled() {
-        let permit = site.operation_permit().await;
-        let master = rng.random_range(0..site.masters());
-        keys::read(&load, "set", master).await;
+pub(super) async fn read(context: WorkloadContext) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::SET + CLIENTS);
+    while !client_context.stop.is_cancelled() {
+        let permit = client_context.operation_permit().await;
+        let master = rng.random_range(0..client_context.masters());
+        keys::read(&context, "set", master).await;
         drop(permit);
-        site.sleep_random(&mut rng, 200..600).await;
+        client_context.sleep_random(&mut rng, 200..600).await;
     }
 }

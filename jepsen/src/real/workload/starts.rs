@@ -24,8 +24,8 @@ const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 /// that some jobs are still running when a fault hits their minion.
 const SLEEP_SECONDS: [&str; 4] = ["0", "0", "0.2", "0.6"];
 
-/// The subdirectory of the run that holds an [`execution_log`] for each batched job. The file is
-/// named after the job's token and batch size, `TOKEN.SIZE`.
+/// The subdirectory of the run's directory that holds an [`execution_log`] for each batched job.
+/// Each file is named `TOKEN.SIZE`, after the text that identifies the job and its batch size.
 pub const BATCH_LOGS: &str = "batches";
 
 /// The batch size of batched jobs. A job has at most two minions, so only a batch size of one makes
@@ -34,19 +34,21 @@ const BATCH_SIZE: u32 = 1;
 
 /// Runs one client until the run stops. Each operation submits a job to one or two minion processes
 /// and sometimes waits for the returns. Most jobs record each of their starts on disk.
-pub(super) async fn run(load: WorkloadContext, number: u64) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::STARTS + number);
+pub(super) async fn run(context: WorkloadContext, number: u64) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::STARTS + number);
     let process = format!("starts-{}", number + 1);
     let mut count = 0;
-    while !site.stop.is_cancelled() && !load.workers.is_empty() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() && !context.workers.is_empty() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation. The token is
+        // a unique label by which the checkers recognize the job.
+        let permit = client_context.operation_permit().await;
         count += 1;
         let token = format!("{process}-{count}");
-        let minion_count = rng.random_range(1..=2.min(load.workers.len()));
+        let minion_count = rng.random_range(1..=2.min(context.workers.len()));
         let minions: BTreeSet<String> =
-            load.workers.sample(&mut rng, minion_count).cloned().collect();
-        let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
+            context.workers.sample(&mut rng, minion_count).cloned().collect();
+        let output_bytes = SIZES.choose(&mut rng).copied().unwrap_or_default();
         let sleep_seconds = SLEEP_SECONDS.choose(&mut rng).copied().unwrap_or("0");
 
         // Some jobs are pure (free of side effects). After a crash, a pure job is run again instead
@@ -56,8 +58,15 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
         let (mut job, expected_output) = if pure {
             (jobs::job_request("test.echo", token.clone(), &minions), token.clone())
         } else {
-            let job = marker_job(&site.dir, &token, size, sleep_seconds, batched, &minions);
-            (job, format!("{token} {}", "x".repeat(size)))
+            let job = marker_job(
+                &client_context.dir,
+                &token,
+                output_bytes,
+                sleep_seconds,
+                batched,
+                &minions,
+            );
+            (job, format!("{token} {}", "x".repeat(output_bytes)))
         };
 
         job.batch = batched.then_some(Batch {
@@ -73,16 +82,17 @@ pub(super) async fn run(load: WorkloadContext, number: u64) {
             ttl_ms: jobs::TTL_MS,
         };
 
-        if let Some(jid) = jobs::submit(&load, &process, &token, &job, expected_job, &mut rng).await
+        if let Some(jid) =
+            jobs::submit(&context, &process, &token, &job, expected_job, &mut rng).await
         {
-            load.recent.add(jid);
+            context.recent.add(jid);
             if rng.random_bool(0.3) {
-                jobs::wait(&load, &process, jid, &mut rng).await;
+                jobs::wait(&context, &process, jid, &mut rng).await;
             }
         }
 
         drop(permit);
-        site.sleep_random(&mut rng, 150..500).await;
+        client_context.sleep_random(&mut rng, 150..500).await;
     }
 }
 

@@ -10,36 +10,40 @@ use std::collections::BTreeSet;
 /// The number of jobs in one burst.
 const JOBS: u32 = 12;
 
-/// Submits a burst of concurrent jobs to all swarm minions every few seconds, until the run stops.
-pub(super) async fn run(load: WorkloadContext) {
-    let site = &load.site;
-    let mut rng = site.rng(stream::STORMS);
-    let minions: BTreeSet<String> = load.swarm.iter().cloned().collect();
+/// Submits a burst of concurrent jobs to all simulated minions every few seconds, until the test
+/// run stops.
+pub(super) async fn run(context: WorkloadContext) {
+    let client_context = &context.site;
+    let mut rng = client_context.rng(stream::STORMS);
+    let minions: BTreeSet<String> = context.swarm.iter().cloned().collect();
     let mut burst = 0;
-    while !site.stop.is_cancelled() && !minions.is_empty() {
-        let permit = site.operation_permit().await;
+    while !client_context.stop.is_cancelled() && !minions.is_empty() {
+        // The permit keeps a fault injector from pausing the clients in mid-operation.
+        let permit = client_context.operation_permit().await;
         burst += 1;
 
+        // Each job echoes its unique token, and has a random stream of its own. It is pure, that
+        // is, safe to run twice.
         let submissions = (1..=JOBS).map(|number| {
-            let load = load.clone();
+            let context = context.clone();
             let minions = minions.clone();
             async move {
-                let mut rng = load.site.rng(stream::STORMS + u64::from(burst * JOBS + number));
+                let mut rng = context.site.rng(stream::STORMS + u64::from(burst * JOBS + number));
                 let token = format!("storm-{burst}-{number}");
                 let job = jobs::job_request("test.echo", token.clone(), &minions);
                 let expect = digest(&Value::String(token.clone()));
                 let expected_job =
                     ExpectedJob { pure: true, minions, expect, ttl_ms: jobs::TTL_MS };
                 if let Some(jid) =
-                    jobs::submit(&load, "storms", &token, &job, expected_job, &mut rng).await
+                    jobs::submit(&context, "storms", &token, &job, expected_job, &mut rng).await
                 {
-                    load.recent.add(jid);
+                    context.recent.add(jid);
                 }
             }
         });
 
         join_all(submissions).await;
         drop(permit);
-        site.sleep_random(&mut rng, 1_500..3_500).await;
+        client_context.sleep_random(&mut rng, 1_500..3_500).await;
     }
 }

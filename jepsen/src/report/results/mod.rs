@@ -124,13 +124,14 @@ pub fn facts(run_output: &Value) -> Vec<(String, String)> {
     shown.iter().filter_map(|name| fact(name)).collect()
 }
 
-/// The result of one run of a test mix on real processes.
+/// The result of one run of a mix (a named combination of workloads and faults) on real processes.
 #[derive(Debug, Clone)]
 struct RunResult {
     mix: String,
     /// The deliberate bug that was switched on in this run, if any.
     planted: Option<String>,
-    /// The combined verdict of the run and of the second check: `pass`, `fail` or `unknown`.
+    /// The run's own verdict combined with that from checking its history again: `pass`, `fail` or
+    /// `unknown`.
     verdict: String,
     /// The run's whole JSON summary line.
     line: Value,
@@ -158,8 +159,8 @@ pub struct CampaignResults {
     /// The number of simulation logs that lack their final line, so that their remaining seeds have
     /// no result.
     unfinished: u64,
-    /// For each bug that was planted in the simulation, its Markdown table row and whether it was
-    /// caught.
+    /// For each deliberate bug that was switched on in the simulation, its Markdown table row and
+    /// whether it was caught.
     simulated_bugs: BTreeMap<String, (String, bool)>,
 }
 
@@ -235,7 +236,7 @@ impl CampaignResults {
         }
     }
 
-    /// Returns the runs in which no bug was planted.
+    /// Returns the runs in which no deliberate bug was switched on.
     fn normal_runs(&self) -> impl Iterator<Item = &RunResult> {
         self.runs.iter().filter(|row| row.planted.is_none())
     }
@@ -278,6 +279,8 @@ impl CampaignResults {
         let sum =
             |name: &str| self.normal_runs().map(|row| number_field(&row.line, name)).sum::<u64>();
 
+        // Normal runs are those without a planted (deliberate) bug. A mix, that is, a test
+        // scenario, counts only if it ran both with and without power loss.
         let mixes_by_power_loss = |power| -> BTreeSet<&str> {
             self.normal_runs()
                 .filter(|row| row.has_power_loss() == power)
@@ -296,6 +299,7 @@ impl CampaignResults {
             power_cycles: sum("power_cycles"),
             mixes: mixes_by_power_loss(true).intersection(&mixes_by_power_loss(false)).count()
                 as u64,
+            // The number of planted bugs that were caught, and the number of all planted bugs.
             planted: [
                 ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64,
                 ALL.len() as u64,
@@ -308,12 +312,12 @@ impl CampaignResults {
         }
     }
 
-    /// Returns whether the simulation caught the planted bug `name`.
+    /// Returns whether the simulation caught the deliberate bug `name`.
     fn is_caught_in_simulation(&self, name: &str) -> bool {
         self.simulated_bugs.get(name).is_some_and(|(_, caught)| *caught)
     }
 
-    /// Returns the availability gaps of all runs without a planted bug, merged.
+    /// Returns the merged availability gaps of all runs without a deliberate bug.
     fn availability(&self) -> Availability {
         let mut all = Availability::default();
         for judged in self.normal_runs().filter_map(|row| row.judged.as_ref()) {
@@ -322,8 +326,8 @@ impl CampaignResults {
         all
     }
 
-    /// Returns, for each bug that was planted in runs on real processes, the run that caught it
-    /// fastest. The value is `None` if no run caught the bug.
+    /// Returns, for each deliberate bug that was switched on in runs on real processes, the run
+    /// that caught it fastest. The value is `None` if no run caught the bug.
     fn fastest_catch_by_bug(&self) -> BTreeMap<&str, Option<&RunResult>> {
         let mut planted: BTreeMap<&str, Option<&RunResult>> = BTreeMap::new();
         let took =
@@ -342,6 +346,8 @@ impl CampaignResults {
     fn write_volumes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sum =
             |name: &str| self.normal_runs().map(|row| number_field(&row.line, name)).sum::<u64>();
+
+        // A failover is forced if a fault had hit the old leader.
         let forced_failovers = self
             .normal_runs()
             .filter_map(|row| row.judged.as_ref())
@@ -372,7 +378,7 @@ impl CampaignResults {
         writeln!(f, "| violations in simulations | {} |", seed_total(2))
     }
 
-    /// Writes the table with one row for each run without a planted bug.
+    /// Writes the table with one row for each run without a deliberate bug.
     fn write_mixes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -486,8 +492,8 @@ impl CampaignResults {
         )
     }
 
-    /// Writes the table of planted bugs, first those of the simulation and then those on real
-    /// processes.
+    /// Writes the table of deliberate bugs and what caught them, first for the simulation and then
+    /// for real processes.
     fn write_planted_bugs(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "| planted | caught by | after |\n|---|---|---|")?;
         for (row, _) in self.simulated_bugs.values() {

@@ -35,7 +35,8 @@ fn write(at_ms: u64) -> Operation {
     }
 }
 
-/// Returns the JSON that a run of `mix` prints, with fixed figures.
+/// Returns the JSON that a run prints, with fixed counts. `mix` names the run's combination of
+/// workloads and faults, and `planted` its deliberate bug, if any.
 fn run_output(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
     json!({
         "mix": mix, "seed": 7, "seconds": 90, "power": true, "planted": planted,
@@ -44,6 +45,8 @@ fn run_output(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
     })
 }
 
+/// Checks that the tables of a test campaign sum up its real and simulated runs, and that
+/// percentiles are computed over the gaps of all runs together.
 #[test]
 fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
     let mut results = CampaignResults::default();
@@ -55,6 +58,7 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
         results.add_run(&line).expect("a line");
     }
 
+    // Two logs of the simulator. Only the lines about single seeds count.
     let logs = [
         "seed 1: 30 operations in 40 simulated seconds, 0 violations\n\
          noise\n\
@@ -191,6 +195,9 @@ fn history_with_failovers() -> Vec<Operation> {
     history
 }
 
+/// Checks that a test campaign (a series of runs) passes only if it has enough simulated seeds, has
+/// caught every planted (deliberate) bug, and has enough runs on real processes, none of which
+/// failed.
 #[test]
 fn a_campaign_passes_once_it_meets_every_limit() {
     let mut results = CampaignResults::default();

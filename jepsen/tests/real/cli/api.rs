@@ -55,8 +55,8 @@ fn schemathesis() -> Option<PathBuf> {
 }
 
 /// Returns the HTTPS URL of the API of master `number`.
-fn api_url(world: &RealCluster, number: usize) -> String {
-    let fleet = &world.cluster.fleet;
+fn api_url(test_cluster: &RealCluster, number: usize) -> String {
+    let fleet = &test_cluster.cluster.fleet;
     format!("https://{}:{}", fleet.masters[number].address, fleet.ports().api)
 }
 
@@ -65,17 +65,19 @@ fn api_url(world: &RealCluster, number: usize) -> String {
 ///
 /// Fails if the command cannot be spawned. The caller checks the exit status.
 pub fn saltern(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     number: usize,
     token: &str,
     arguments: &[&str],
 ) -> anyhow::Result<Output> {
-    let mut command = Command::new(&world.cluster.fleet.binaries().cli);
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
         .args(arguments)
-        .env("SALTERN_SERVER", api_url(world, number))
+        .env("SALTERN_SERVER", api_url(test_cluster, number))
         .env("SALTERN_TOKEN", token);
-    command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).env("NO_COLOR", "1");
+    command
+        .env("SALTERN_CA_FINGERPRINT", &test_cluster.cluster.ca_fingerprint)
+        .env("NO_COLOR", "1");
     Ok(command.output()?)
 }
 
@@ -84,26 +86,29 @@ pub fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
+/// Fuzzes the HTTP API with Schemathesis, which generates requests from the OpenAPI document and
+/// checks the responses against it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemathesis_finds_no_deviation_from_the_openapi_document() -> anyhow::Result<()> {
     let tool = schemathesis().context("there is no HOME")?;
     ensure!(tool.is_file(), "{} is missing: run ops/setup --tests", tool.display());
 
     // Start a cluster and run one job, so that the API has data to return.
-    let world = RealCluster::start(1, 1).await?;
+    // The cluster has one master and one minion.
+    let test_cluster = RealCluster::start(1, 1).await?;
     let job = jobs::for_all("test.ping", &[]);
-    jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
+    jobs::run(&mut test_cluster.cluster.client(0), &job, TIMEOUT).await?;
     let admin_token =
-        std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
-    let server = api_url(&world, 0);
+        std::fs::read_to_string(test_cluster.cluster.fleet.masters[0].data().join("api.token"))?;
+    let server = api_url(&test_cluster, 0);
 
     // Allow status 503 (outcome unknown), which is the correct response when the fuzzer sends a
     // deadline as short as a millisecond.
     let allowed =
         "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
-    std::fs::write(world.dir.path().join("schemathesis.toml"), allowed)?;
+    std::fs::write(test_cluster.dir.path().join("schemathesis.toml"), allowed)?;
     let mut command = Command::new(&tool);
-    command.current_dir(world.dir.path()).env("NO_COLOR", "1");
+    command.current_dir(test_cluster.dir.path()).env("NO_COLOR", "1");
 
     command.args([
         "run",
@@ -156,19 +161,25 @@ async fn schemathesis_finds_no_deviation_from_the_openapi_document() -> anyhow::
     let stdout = text(&output);
     ensure!(
         stdout.contains("passed") || stdout.contains("No issues"),
-        "did it try anything? {stdout}"
+        "the fuzzer ran no tests: {stdout}"
     );
     Ok(())
 }
 
+/// Checks that every master enforces an API token's role, functions and targets, that a revocation
+/// also ends open event streams, and that the audit log records all of it.
+///
+/// The first argument of `test_cluster.saltern` lists the masters that the CLI may use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
 -> anyhow::Result<()> {
-    let world = RealCluster::start(3, 2).await?;
+    // Start three masters and two minions.
+    let test_cluster = RealCluster::start(3, 2).await?;
 
     // Create a viewer token and a restricted operator token. A name can be used only once.
     let create_token = |name: &str, options: &[&str]| -> anyhow::Result<String> {
-        let created = world.saltern(&[0], &[&["token", "create", name][..], options].concat())?;
+        let created =
+            test_cluster.saltern(&[0], &[&["token", "create", name][..], options].concat())?;
         ensure!(created.status.success(), "{}", describe_output(&created));
         Ok(text(&created))
     };
@@ -177,15 +188,17 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
         "ci",
         &["--role", "operator", "--function", "test.*", "--target", "minion-1"],
     )?;
-    let duplicate = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
+    let duplicate = test_cluster.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
     assert_eq!(duplicate.status.code(), Some(1), "{}", describe_output(&duplicate));
 
-    let archive = world.dir.path().join("archive").display().to_string();
+    let archive = test_cluster.dir.path().join("archive").display().to_string();
+
+    // Make an invalid token by changing the last digit of a valid one.
     let other_digit = if ci.ends_with('0') { '1' } else { '0' };
     let wrong_token = format!("{}{other_digit}", &ci[..ci.len() - 1]);
 
     // Tokens created at one master work at the others at once. Each case is the master, the token,
-    // the command, and the expected exit code and output.
+    // the command, and the expected exit code and output. Exit code 77 means permission denied.
     for (number, token, arguments, exit, expected) in [
         (1, &eve, &["token", "whoami", "-o", "json"][..], 0, "viewer"),
         (2, &eve, &["key", "list"], 0, "minion-1"),
@@ -199,7 +212,7 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
         (1, &ci, &["snapshot", "save", &archive], 77, "needs the role admin"),
         (1, &wrong_token, &["token", "whoami"], 77, "unknown"),
     ] {
-        let output = saltern(&world, number, token, arguments)?;
+        let output = saltern(&test_cluster, number, token, arguments)?;
         let printed = describe_output(&output);
         ensure!(
             output.status.code() == Some(exit) && printed.contains(expected),
@@ -208,34 +221,38 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
     }
 
     // Start an event watcher with the `ci` token, and run jobs until it has received an event.
-    let events_file = world.dir.path().join("told");
-    let mut command = Command::new(&world.cluster.fleet.binaries().cli);
+    let events_file = test_cluster.dir.path().join("told");
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
         .args(["event", "watch", "-o", "ndjson"])
-        .env("SALTERN_SERVER", api_url(&world, 1))
+        .env("SALTERN_SERVER", api_url(&test_cluster, 1))
         .env("SALTERN_TOKEN", &ci);
-    command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).stdin(Stdio::null());
+    command
+        .env("SALTERN_CA_FINGERPRINT", &test_cluster.cluster.ca_fingerprint)
+        .stdin(Stdio::null());
     command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null());
     let mut watcher = KillOnDropChild(command.spawn()?);
 
     let first_event = async {
         while std::fs::metadata(&events_file)?.len() == 0 {
-            let ran = saltern(&world, 0, &ci, &["run", "minion-1", "test.ping"])?;
+            let ran = saltern(&test_cluster, 0, &ci, &["run", "minion-1", "test.ping"])?;
             ensure!(ran.status.success(), "{}", describe_output(&ran));
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(TIMEOUT, first_event).await.context("the watcher is told")??;
+    tokio::time::timeout(TIMEOUT, first_event).await.context("the watcher received no event")??;
 
     // Revoke the token. Every master must then reject it, with exit code 77.
-    let revoked = world.saltern(&[2], &["token", "revoke", "ci"])?;
+    let revoked = test_cluster.saltern(&[2], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", describe_output(&revoked));
 
     for number in 0..3 {
         let refused = async {
-            while saltern(&world, number, &ci, &["run", "minion-1", "test.ping"])?.status.code()
+            while saltern(&test_cluster, number, &ci, &["run", "minion-1", "test.ping"])?
+                .status
+                .code()
                 != Some(77)
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -258,12 +275,12 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
     assert_eq!(
         tokio::time::timeout(TIMEOUT, watcher_exit)
             .await
-            .context("the stream ends with its token")??,
+            .context("the watcher did not exit after the revocation")??,
         Some(77)
     );
 
     // The audit log must record both the allowed and the denied actions.
-    let listed = world.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
+    let listed = test_cluster.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
     ensure!(listed.status.success(), "{}", describe_output(&listed));
 
     let entries: Vec<Value> =
@@ -284,15 +301,15 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
 
     // The audit log verifies on every master.
     for number in 0..3 {
-        let verified = world.saltern(&[number], &["audit", "--verify", "-o", "json"])?;
+        let verified = test_cluster.saltern(&[number], &["audit", "--verify", "-o", "json"])?;
         ensure!(verified.status.success(), "{}", describe_output(&verified));
     }
 
     Ok(())
 }
 
-/// Returns the events that `saltern event watch` has written to `file` so far, each as
-/// `((revision, position), tag)`. An incomplete last line is ignored.
+/// Returns the events that `saltern event watch` has written to `file` so far, each as `((log
+/// revision, position within that revision), tag)`. An incomplete last line is ignored.
 fn read_events(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let text = std::fs::read_to_string(file)?;
     let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -309,10 +326,13 @@ fn read_events(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
 
 /// Submits `job` to the second or third master, which the test never kills, and returns its jid.
 /// Retries while a new leader is being elected.
-async fn submit_with_retry(world: &RealCluster, job: &SubmitJobRequest) -> anyhow::Result<JobId> {
+async fn submit_with_retry(
+    test_cluster: &RealCluster,
+    job: &SubmitJobRequest,
+) -> anyhow::Result<JobId> {
     let submitting = async {
         loop {
-            match jobs::submit(&mut world.cluster.client_of(&[1, 2]), job).await {
+            match jobs::submit(&mut test_cluster.cluster.client_of(&[1, 2]), job).await {
                 Ok(submitted) => return submitted.jid,
                 Err(_) => tokio::time::sleep(Duration::from_millis(200)).await,
             }
@@ -329,29 +349,34 @@ async fn wait_for_event(file: &Path, tag: &str) -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(TIMEOUT, seen).await.with_context(|| format!("{tag} is not told"))?
+    tokio::time::timeout(TIMEOUT, seen)
+        .await
+        .with_context(|| format!("the event {tag} did not arrive"))?
 }
 
+/// Checks that `saltern event watch` continues at another master when its own master dies, and that
+/// it delivers each event exactly once. An event's position is its Raft log index (revision) and
+/// its place within that entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() -> anyhow::Result<()>
 {
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 2,
         ..RealClusterOptions::default()
     })
     .await?;
-    let events_file = world.dir.path().join("events");
+    let events_file = test_cluster.dir.path().join("events");
 
     // Start a watcher that can use all three masters and writes job events to a file.
-    let sockets: Vec<String> = world
+    let sockets: Vec<String> = test_cluster
         .cluster
         .fleet
         .masters
         .iter()
         .map(|master| format!("unix://{}", master.socket().display()))
         .collect();
-    let mut command = Command::new(&world.cluster.fleet.binaries().cli);
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
         .args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", sockets.join(","));
@@ -363,11 +388,11 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
     let mut early_jids = Vec::new();
     let first = eventually(async || {
         ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-        early_jids.push(submit_with_retry(&world, &job).await?);
+        early_jids.push(submit_with_retry(&test_cluster, &job).await?);
         let events = read_events(&events_file)?;
         let is_reported =
             |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
-        early_jids.iter().copied().find(is_reported).context("the watcher hears of no job")
+        early_jids.iter().copied().find(is_reported).context("the watcher has reported no job")
     })
     .await?;
 
@@ -376,13 +401,13 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
     for round in 0..30 {
         if round == 12 {
             // The watcher uses the first master in its list.
-            world.kill_master(0)?;
+            test_cluster.kill_master(0)?;
         }
-        jids.push(submit_with_retry(&world, &job).await?);
+        jids.push(submit_with_retry(&test_cluster, &job).await?);
     }
 
     for jid in &jids {
-        jobs::wait(&mut world.cluster.client_of(&[1, 2]), *jid, TIMEOUT).await?;
+        jobs::wait(&mut test_cluster.cluster.client_of(&[1, 2]), *jid, TIMEOUT).await?;
     }
 
     let last = jids.last().context("jobs")?;
@@ -397,7 +422,7 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
         events.windows(2).all(|pair| pair[0].0 < pair[1].0),
         "out of order, or twice: {events:?}"
     );
-    ensure!(!events.iter().any(|(_, tag)| tag == "salt/gap"), "a gap where none has to be");
+    ensure!(!events.iter().any(|(_, tag)| tag == "salt/gap"), "the stream reported a gap");
 
     let mut count: BTreeMap<&str, usize> = BTreeMap::new();
     for (_, tag) in &events {
@@ -417,7 +442,7 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
     let expected_tags: Vec<String> =
         events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();
     for number in [1, 2] {
-        let replay = world.saltern(
+        let replay = test_cluster.saltern(
             &[number],
             &[
                 "event",
@@ -445,8 +470,9 @@ async fn an_event_stream_resumes_at_another_master_without_gaps_or_duplicates() 
         assert_eq!(tags, expected_tags, "behind {from} ({tag}) at master {}", number + 1);
     }
 
-    // An invalid position is a usage error whose message shows an example of a valid one.
-    let invalid = world.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
+    // An invalid position is a usage error (exit code 64) whose message shows an example of a valid
+    // one.
+    let invalid = test_cluster.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
     ensure!(
         invalid.status.code() == Some(64) && describe_output(&invalid).contains("4711.0"),
         "{}",

@@ -3,6 +3,8 @@
 use saltern_lab::fleet::binaries::Binaries;
 use std::process::{Command, Stdio};
 
+/// Runs `saltern demo`, which starts a local cluster, runs jobs and kills the leader, and checks
+/// its JSON report and its text.
 #[test]
 fn the_demo_loses_no_returns_when_its_leader_dies() {
     let binaries = Binaries::find().expect("the programs are built");

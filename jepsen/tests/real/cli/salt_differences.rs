@@ -8,20 +8,22 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions};
 
 const DIFFERENCES: &str = include_str!("../../../../ops/docs/reference/differences-from-salt.md");
 
+/// Runs the shell command that demonstrates each item in the documented list of differences from
+/// Salt (`DIFFERENCES`). Every command must succeed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_documented_difference_from_salt_is_real() -> anyhow::Result<()> {
     let minion_extra = "mine_functions: [no.such]\n".into();
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 3,
         minion_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
 
     // Some commands need a denied key. Restart one minion with a new key under its old id.
-    let fleet = &mut world.cluster.fleet;
+    let fleet = &mut test_cluster.cluster.fleet;
     fleet.minions[2].process.take().context("it runs")?.kill();
     std::fs::remove_dir_all(fleet.minions[2].data())?;
     fleet.start_minion(2)?;
@@ -34,7 +36,7 @@ async fn every_documented_difference_from_salt_is_real() -> anyhow::Result<()> {
     for difference in list.split("\n- ") {
         let (_, line) = difference
             .split_once("\n\n      ")
-            .with_context(|| format!("no line shows this: {difference}"))?;
+            .with_context(|| format!("no command demonstrates this difference: {difference}"))?;
         shell.run(line)?;
     }
 

@@ -13,17 +13,22 @@ use saltern_wire::api::SubmitJobRequest;
 use serde_json::{Value, json};
 use std::process::Stdio;
 
-/// Returns a shell condition that is true while the process whose pid is in the file `$LAB/NAME` is
-/// alive and not a zombie.
+/// Returns a shell condition that is true while a process is alive and not a zombie. Its pid is
+/// read from the file `name` in `$LAB`, the test's directory.
 fn is_alive_condition(name: &str) -> String {
     format!("grep -qs '^State:.[^Z]' /proc/$(cat $LAB/{name})/status")
 }
 
+/// Checks which processes survive the job that started them, with one master and one minion.
+///
+/// `$LAB` is the test's directory, where each process leaves its pid in a file. `check_output`
+/// takes a command, its expected exit code and texts that it must print. `retry` repeats a command
+/// until it succeeds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out()
 -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
 
     // Two jobs finish normally and leave a process running.
     shell
@@ -73,10 +78,15 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     Ok(())
 }
 
+/// Checks that `cmd.*` functions run in a clean login environment, whatever the caller's
+/// environment is, and that bad arguments get helpful errors. The cluster has one master and one
+/// minion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    // Look up the home directory of the current user.
     let home = shell.run("getent passwd $(id -u) | cut -d: -f6")?;
     for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
         // Runs a function, and checks its exit code and a part of its output.
@@ -91,6 +101,9 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
             0,
             &format!("0022 {home} {home} C ."),
         )?;
+
+        // The options `umask`, `cwd`, `env` and `python_shell` take effect, and values arrive
+        // unchanged.
         expect_output(
             r#"cmd.shell 'echo $(umask) $PWD "$A" $B' umask=027 cwd=/usr 'env={A: "x  $y", B: 3.10}'"#,
             0,
@@ -99,7 +112,7 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
         expect_output(r#"cmd.run 'echo "a  b"; $HOME' python_shell=False"#, 0, "a  b; $HOME")?;
         expect_output("cmd.run 'j=1; for i in a b; do echo $i$j; done'", 0, "b1")?;
 
-        // Failures and invalid arguments give the right exit code and a helpful message.
+        // Failures exit with 1 and usage errors with 64, each with a helpful message.
         expect_output("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
         expect_output("test.arg a=1 a=2", 64, "is given twice; name it once")?;
         expect_output("test.versions_report", 0, "kernel: Linux")?;
@@ -136,22 +149,26 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
     Ok(())
 }
 
+/// Checks that the CLIs, the web UI and the HTTP API pass any argument to `test.echo` unchanged,
+/// instead of parsing it as YAML or as an option. The cluster has one master and one minion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
-    let mut client = world.cluster.client(0);
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let mut client = test_cluster.cluster.client(0);
 
     // Sign in to the web UI, and get the key that its forms require.
     let token = shell.run("saltern token create page --role admin")?;
     let cookie = between(
-        &raw_http_request(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
+        &raw_http_request(&test_cluster, "POST /ui/login HTTP/1.1", &format!("token={token}"))
+            .await?,
         "set-cookie: ",
         ";",
     )?
     .to_owned();
     let page =
-        raw_http_request(&world, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "").await?;
+        raw_http_request(&test_cluster, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "")
+            .await?;
     let form_key = between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
 
     // Generate texts that look like arguments, YAML or numbers. They have no zero byte, which a
@@ -181,7 +198,8 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             continue;
         }
 
-        // Echo the text through the three command-line interfaces.
+        // Echo the text through the three command-line interfaces. Each case has a JSON pointer to
+        // the result in its output. The command must exit with 0.
         for (line, pointer) in [
             (
                 r#"saltern run -t 120 -o json minion-1 test.echo -- "$1""#,
@@ -203,9 +221,12 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         let fields = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
         let form =
             format!("{fields}&target=minion-1&function=test.echo&split=none&request={number:032}");
-        let posted =
-            raw_http_request(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form)
-                .await?;
+        let posted = raw_http_request(
+            &test_cluster,
+            &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"),
+            &form,
+        )
+        .await?;
         let by_api = jobs::submit(
             &mut client,
             &SubmitJobRequest {
@@ -223,16 +244,21 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     Ok(())
 }
 
+/// Checks that every command that takes a list of minions says which ones it left out, and why. The
+/// cluster has one master and two minions.
+///
+/// `check_output` takes a command, its expected exit code and texts that it must print.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 2).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
     shell.run(
         "salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided",
     )?;
 
     // Each command lists a working minion, a rejected one and an unknown one, or only the last two.
-    // It must exit with the given code and explain both omissions.
+    // It must explain both omissions, and exit with the given code: 3 if some minions were left
+    // out, 2 if none matched.
     let reasons = ["web-9", "no minion has this id", "minion-2", "its key is rejected"];
     for (line, code) in [
         ("salt -L $L test.ping --summary", 3),
@@ -261,6 +287,8 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
 
     // An unknown id that is only excluded is no error.
     shell.run("salt -C '* and not L@web-9' test.ping")?;
+
+    // A space splits a compound target, so this one is a usage error (64).
     shell.check_output(
         "salt -C 'G@virtual:Xen PV' test.ping",
         64,
@@ -269,24 +297,28 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
     Ok(())
 }
 
+/// Checks that the CLI fetches all pages of a large job result, and that it names the job if it
+/// loses its only master while waiting. The `grep` for 20 digits extracts a jid.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_jid()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start(1, 3).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start(1, 3).await?;
+    let shell = Shell::of(&test_cluster)?;
     let jid = shell.start_job("'*' cmd.run 'seq 1 400000'")?;
     shell.retry(&format!(
         "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
     ))?;
 
     // One page holds only one of the three large returns, but the CLI fetches them all.
-    let page = world
+    let page = test_cluster
         .cluster
         .client(0)
         .get::<saltern_wire::api::JobView>(&format!("/v1/jobs/{jid}"), "after=0")
         .await?
         .value;
     assert_eq!((page.returns.len(), page.missing.len(), page.next.is_some()), (1, 0, true));
+
+    // Count the returns that end with the last two numbers of `seq`.
     assert_eq!(
         shell.run(&format!(
             "salt-run jobs.lookup_jid {jid} --out=json | grep -c '399999.n400000'"
@@ -300,7 +332,7 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
     let client = shell.command(line).stderr(Stdio::piped()).spawn()?;
     let jid = shell.retry("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
     shell.retry(&format!("saltern job why {jid} | grep 'still running'"))?;
-    world.kill_master(0)?;
+    test_cluster.kill_master(0)?;
 
     check_command_output(
         line,
@@ -312,17 +344,21 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
     Ok(())
 }
 
+/// Checks what scripts rely on: valid JSON output, exit codes, the handling of empty environment
+/// variables, and the filters of the job list.
+///
+/// `check_output` takes a command, its expected exit code and texts that it must print.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> anyhow::Result<()> {
     let minion_extra = "mine_functions: {test.ping: [], no.such: []}\n".into();
-    let world = RealCluster::start_with(RealClusterOptions {
+    let test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 2,
         minion_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
 
     // With `--out=json`, the output is one JSON document, whatever other flags are given.
     let run_json = |line: &str| {
@@ -335,6 +371,7 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
         );
     }
 
+    // A target that matches no minion gives an empty document and exit code 2.
     assert_eq!(run_json("salt --out=json none test.ping; test $? = 2")?, json!({}));
     let echo_jid = run_json("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
     shell.check_output(
@@ -371,16 +408,17 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
         );
     }
 
+    // A glob of 5,000 characters is a usage error (64).
     shell.check_output(
         "saltern job list --minion $(printf %05000d 0)",
         64,
         &["the glob is blank or too long"],
     )?;
-    let found = run_json(
+    let listed_jobs = run_json(
         "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' \
          start_time=1d --out=json",
     )?;
-    assert_eq!(found.as_object().context("jobs")?.keys().collect::<Vec<_>>(), [jid]);
+    assert_eq!(listed_jobs.as_object().context("jobs")?.keys().collect::<Vec<_>>(), [jid]);
     assert_eq!(run_json("salt-key -y -d minion-2 --out=json")?, json!({"deleted": ["minion-2"]}));
     Ok(())
 }

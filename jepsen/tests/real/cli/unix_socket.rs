@@ -4,17 +4,23 @@
 use crate::support::shell::Shell;
 use saltern_jepsen::real::RealCluster;
 
+/// Checks that a token replaces the admin permissions that a local user has on the master's Unix
+/// socket. The cluster has one master and one minion.
+///
+/// `check_output` takes a command, its expected exit code and texts that it must print. Code 64 is
+/// a usage error. `$LAB` is the test's directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
     shell.run("saltern token create eve --role viewer > $LAB/token")?;
 
     // Without a token, the user of the socket is an admin.
     shell.check_output("saltern token whoami", 0, &["admin"])?;
     shell.check_output("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
 
-    // With the viewer token in either variable, reading works and everything else exits with 77.
+    // With the viewer token in either variable, reading works and everything else exits with 77
+    // (permission denied).
     for export_token in
         ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
     {
@@ -50,22 +56,27 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
     Ok(())
 }
 
+/// Checks that the CLI verifies a given CA even on the Unix socket. It uses two clusters of one
+/// master each.
+///
+/// `check_output` takes a command, its expected exit code and texts that it must print. Code 77
+/// means permission denied, and 64 is a usage error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_is_rejected_if_the_master_has_a_different_ca() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 0).await?;
+    let test_cluster = RealCluster::start(1, 0).await?;
     let other = RealCluster::start(1, 0).await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
 
-    let ca_options = |world: &RealCluster| {
-        let file = world.cluster.fleet.masters[0].data().join("ca.pem");
+    let ca_options = |test_cluster: &RealCluster| {
+        let file = test_cluster.cluster.fleet.masters[0].data().join("ca.pem");
         [
-            format!("--ca-fingerprint {}", world.cluster.ca_fingerprint),
+            format!("--ca-fingerprint {}", test_cluster.cluster.ca_fingerprint),
             format!("--ca-file {}", file.display()),
         ]
     };
 
     // The cluster's own CA is accepted, as a fingerprint and as a file.
-    for option in ca_options(&world) {
+    for option in ca_options(&test_cluster) {
         shell.run(&format!("saltern {option} config set job_ttl_ms 1111"))?;
     }
 

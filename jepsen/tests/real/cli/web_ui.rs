@@ -38,7 +38,8 @@ struct WebUiVisit {
     browser: Browser,
     /// The index of the master whose web UI the browser shows.
     ui_master: usize,
-    /// The summary of the drill report that the masters store.
+    /// The summary of the stored report of a drill (a rehearsed failure), which the test opens in
+    /// the web UI.
     report: ReportSummary,
 }
 
@@ -118,12 +119,12 @@ impl WebUiVisit {
         browser.wait_for("0 of 4")
     }
 
-    /// Opens the drill's report from the list of drills, and checks that it shows the verdict and
-    /// the measurements.
+    /// Opens the report of the drill (a rehearsed failure) that the test ran, and checks that the
+    /// page shows its verdict and measurements.
     fn read_the_report(&mut self) -> anyhow::Result<()> {
         self.open("/ui/drills")?;
         let name = self.report.name.as_str();
-        let verdict = self.report.verdict.as_deref().context("it has a verdict")?;
+        let verdict = self.report.verdict.as_deref().context("the report has no verdict")?;
         let browser = &mut self.browser;
         browser.wait_for("transfer-leader")?;
         browser.tab_to(&format!("main a[href='/ui/drills/{name}']"))?;
@@ -162,6 +163,8 @@ impl WebUiVisit {
     /// The browser should be on the jobs page, from which the link to one job is taken.
     fn check_every_page_fits(&mut self) -> anyhow::Result<()> {
         let screenshot_dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
+
+        // Find the first link to a job. A jid begins with the year, hence the 2.
         let job_link = self.browser.evaluate(
             "document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')",
         )?;
@@ -207,7 +210,7 @@ impl WebUiVisit {
             }
         }
 
-        self.browser.emulate_screen(false, 1280)
+        self.browser.emulate_screen(/* is_dark */ false, 1280)
     }
 
     /// Fails if the browser has logged an error, such as a violation of the content security
@@ -221,27 +224,32 @@ impl WebUiVisit {
     }
 }
 
+/// Drives the web UI in Chromium: signs in, accepts a key, starts a job, kills the leader and
+/// checks that the pages keep working.
+///
+/// A drill is a rehearsed failure, whose report the UI shows. Complaints are errors that the
+/// browser reports for a page.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> anyhow::Result<()> {
     ensure!(program().is_some(), "there is no chromium: run ops/setup --tests, which installs it");
     let minion_extra = "mine_functions:\n  network.ip_addrs: []\n".to_owned();
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         minions: MINIONS + 1,
         minion_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    start_minions(&mut world).await?;
-    let report = run_drill(&mut world).await?;
-    let leader = world.leader(0).await?;
+    start_minions(&mut test_cluster).await?;
+    let report = run_drill(&mut test_cluster).await?;
+    let leader = test_cluster.leader(0).await?;
     let follower = (leader + 1) % 3;
 
     // The browser's calls block, so run them outside the async runtime. The browser uses a
     // follower's web UI, which outlives the leader.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
-        let mut visit = WebUiVisit { world, browser, ui_master: follower, report };
+        let mut visit = WebUiVisit { world: test_cluster, browser, ui_master: follower, report };
         visit.sign_in()?;
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
@@ -287,23 +295,27 @@ fn check_page_reports_its_dead_master(visit: &mut WebUiVisit) -> anyhow::Result<
     Ok(())
 }
 
-/// Runs the smallest drill through the CLI, and returns the summary of the report that the masters
-/// store. The drill's verdict does not matter here, because it may fail on a busy machine.
-async fn run_drill(world: &mut RealCluster) -> anyhow::Result<ReportSummary> {
-    let mut client = world.cluster.client(0);
+/// Runs the smallest drill (a rehearsed failure), `transfer-leader`, through the CLI. Returns the
+/// summary of the report that the masters store. The drill's verdict does not matter here, because
+/// it may fail on a busy machine.
+async fn run_drill(test_cluster: &mut RealCluster) -> anyhow::Result<ReportSummary> {
+    let mut client = test_cluster.cluster.client(0);
     client.put::<_, serde_json::Value>("/v1/config/drills_allowed", &json!(true)).await?;
     for number in 0..3 {
         let is_allowed = |settings: &serde_json::Value| settings["drills_allowed"] == true;
-        world.cluster.wait(number, "the setting to be known", "/v1/config", is_allowed).await?;
+        test_cluster
+            .cluster
+            .wait(number, "the setting to be known", "/v1/config", is_allowed)
+            .await?;
     }
 
     let cluster =
         client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value.cluster.to_string();
-    let reports = world.dir.path().join("reports").display().to_string();
-    let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
+    let reports = test_cluster.dir.path().join("reports").display().to_string();
+    let mut command = tokio::process::Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command.args(["drill", "run", "transfer-leader", "--confirm", &cluster, "--reports", &reports]);
     command
-        .env("SALTERN_SERVER", world.cluster.fleet.server_list())
+        .env("SALTERN_SERVER", test_cluster.cluster.fleet.server_list())
         .env("NO_COLOR", "1")
         .kill_on_drop(true);
     let output = command.stdin(std::process::Stdio::null()).output().await?;
@@ -317,14 +329,14 @@ async fn run_drill(world: &mut RealCluster) -> anyhow::Result<ReportSummary> {
 }
 
 /// Starts [`MINIONS`] minions and accepts their keys, then starts one more whose key stays pending.
-async fn start_minions(world: &mut RealCluster) -> anyhow::Result<()> {
-    let ca = world.cluster.ca_fingerprint.clone();
+async fn start_minions(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
+    let ca = test_cluster.cluster.ca_fingerprint.clone();
     for number in 0..=MINIONS {
-        world.cluster.fleet.write_minion_config(number, &ca)?;
+        test_cluster.cluster.fleet.write_minion_config(number, &ca)?;
     }
 
     for number in 0..MINIONS {
-        world.cluster.fleet.start_minion(number)?;
+        test_cluster.cluster.fleet.start_minion(number)?;
     }
 
     let has_pending_keys = |expected: usize| {
@@ -332,10 +344,10 @@ async fn start_minions(world: &mut RealCluster) -> anyhow::Result<()> {
             keys.iter().filter(|key| key.state == KeyState::Pending).count() == expected
         }
     };
-    world.cluster.wait(0, "three keys", "/v1/keys", has_pending_keys(MINIONS)).await?;
-    world.cluster.accept_all(0).await.context("accepting")?;
-    world.cluster.wait_for_connected(0, MINIONS).await?;
-    world.cluster.fleet.start_minion(MINIONS)?;
-    world.cluster.wait(0, "the fourth key", "/v1/keys", has_pending_keys(1)).await?;
+    test_cluster.cluster.wait(0, "three keys", "/v1/keys", has_pending_keys(MINIONS)).await?;
+    test_cluster.cluster.accept_all(0).await.context("accepting")?;
+    test_cluster.cluster.wait_for_connected(0, MINIONS).await?;
+    test_cluster.cluster.fleet.start_minion(MINIONS)?;
+    test_cluster.cluster.wait(0, "the fourth key", "/v1/keys", has_pending_keys(1)).await?;
     Ok(())
 }

@@ -10,12 +10,14 @@ use std::collections::BTreeSet;
 /// The number of jobs that are submitted while a client lists them. They all fit into one page.
 const JOBS: usize = 250;
 
+/// Checks that a job list is as new as the revision (Raft log index) that its response reports,
+/// even during concurrent writes. The cluster has one master and one minion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() -> anyhow::Result<()>
 {
-    let world = RealCluster::start(1, 1).await?;
-    let mut writer = world.cluster.client(0);
-    let mut reader = world.cluster.client(0);
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let mut writer = test_cluster.cluster.client(0);
+    let mut reader = test_cluster.cluster.client(0);
 
     // Submit jobs in the background, and note the revision at which each was acknowledged.
     let submitting = tokio::spawn(async move {

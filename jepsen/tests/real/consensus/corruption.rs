@@ -35,17 +35,17 @@ impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         // Make snapshots often, so that the disk holds table files and not only the log.
         let master_extra = "snapshot_entries: 60\nlog_keep_entries: 20\n".to_owned();
-        let world = RealCluster::start_masters_only(RealClusterOptions {
+        let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
             masters: 3,
             master_extra,
             ..RealClusterOptions::default()
         })
         .await?;
-        Ok(Self { world, value: 60_000 })
+        Ok(Self { world: test_cluster, value: 60_000 })
     }
 
-    /// Increments the setting `count` times through any of these `masters`, retrying each write
-    /// until it is acknowledged.
+    /// Increments the cluster setting `job_ttl_ms` `count` times through any of these `masters`,
+    /// retrying each write until it is acknowledged.
     async fn write(&mut self, masters: &[usize], count: u64) -> anyhow::Result<()> {
         for _ in 0..count {
             let mut attempts_left = 40;
@@ -61,7 +61,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Waits until `master` has the last acknowledged value of the setting.
+    /// Waits until `master` has the last acknowledged value of the setting `job_ttl_ms`.
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
@@ -107,7 +107,7 @@ impl Fixture {
         let exit = exit.context("a master with corrupt data goes on running")?;
         let log = exit.last_lines.join("\n");
         self.world.cluster.fleet.masters[master].process = None;
-        ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
+        ensure!(exit.status.code() == Some(65), "the master exited with {:?}: {log}", exit.status);
 
         let command = format!(
             "saltern-master rejoin --config {}",
@@ -117,10 +117,7 @@ impl Fixture {
             log.contains("It does not vote, serve or replicate") && log.contains(&command),
             "{log}"
         );
-        ensure!(
-            self.data(master).join("quarantine").is_file(),
-            "it is not noted in the data directory"
-        );
+        ensure!(self.data(master).join("quarantine").is_file(), "the quarantine file is missing");
         Ok(log)
     }
 
@@ -129,7 +126,7 @@ impl Fixture {
     async fn rejoin(&mut self, master: usize, witness: usize) -> anyhow::Result<u64> {
         let old_id = self.id_of(master, witness).await?;
 
-        // A plain start must still be refused.
+        // A plain start must still be refused, with exit code 65 (corrupt data).
         let plain_start = self.command(master, &["run"])?;
         ensure!(
             plain_start.status.code() == Some(65),
@@ -143,7 +140,7 @@ impl Fixture {
         let checked = self.command(master, &["check"])?;
         ensure!(
             checked.status.code() == Some(0),
-            "what came into place is not sound: {}",
+            "the data is not intact after the rejoin: {}",
             describe_output(&checked)
         );
 
@@ -180,12 +177,14 @@ impl Fixture {
         damage: DamageFn,
     ) -> anyhow::Result<()> {
         let others: Vec<usize> = (0..3).filter(|number| *number != master).collect();
+
+        // Make 30 writes through all masters, so that there is data to damage.
         self.write(&[0, 1, 2], 30).await?;
         self.wait_for_latest_value(master).await?;
         self.world.kill_master(master)?;
         damage(&self.data(master)).with_context(|| label.to_owned())?;
 
-        // The offline check must find the damage.
+        // The offline check must find the damage and exit with 65 (corrupt data).
         let checked = self.command(master, &["check"])?;
         ensure!(
             checked.status.code() == Some(65),
@@ -200,7 +199,9 @@ impl Fixture {
 
         // The master must refuse to run, while the others continue and list it as quarantined.
         self.expect_quarantine(master, &others).await.with_context(|| label.to_owned())?;
-        self.write(&others, 5).await.with_context(|| format!("{label}: the others go on"))?;
+        self.write(&others, 5)
+            .await
+            .with_context(|| format!("{label}: writing through the other masters"))?;
         let name = self.world.cluster.fleet.masters[master].name.clone();
         let is_quarantined = move |status: &ClusterStatus| {
             let member = status.members.iter().find(|member| member.name == name);
@@ -213,7 +214,7 @@ impl Fixture {
             .await?;
 
         // After the rejoin, all three masters have the latest value.
-        self.rejoin(master, others[0]).await.with_context(|| format!("{label}: coming back"))?;
+        self.rejoin(master, others[0]).await.with_context(|| format!("{label}: rejoining"))?;
         for number in 0..3 {
             self.wait_for_latest_value(number).await.with_context(|| label.to_owned())?;
         }
@@ -225,16 +226,16 @@ impl Fixture {
 /// Returns the file in `dir` with the highest name that ends with `suffix`. RocksDB numbers its
 /// files, so this is the newest.
 fn newest(dir: &Path, suffix: &str) -> anyhow::Result<PathBuf> {
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(suffix) {
-            found.push((entry.file_name(), entry.path()));
+            paths.push((entry.file_name(), entry.path()));
         }
     }
 
-    found.sort();
-    found
+    paths.sort();
+    paths
         .pop()
         .map(|(_, path)| path)
         .with_context(|| format!("{} holds no file {suffix}", dir.display()))
@@ -249,8 +250,8 @@ fn flip_bit(path: &Path, thousandths: usize) -> anyhow::Result<()> {
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
-/// the checksum.
+/// Returns the directory of the state machine's current database, within the master's data
+/// directory `data`. Its name is the first word of the file `state/CURRENT`, before the checksum.
 fn live_tables_dir(data: &Path) -> anyhow::Result<PathBuf> {
     let current = std::fs::read_to_string(data.join("state").join("CURRENT"))?;
     let live = current.split_whitespace().next().context("it names the live directory")?;
@@ -308,6 +309,12 @@ async fn damage_to_the_log_is_detected_and_the_master_can_rejoin() -> anyhow::Re
     Ok(())
 }
 
+/// Checks that a master detects three kinds of damage, quarantines itself and can rejoin: a flipped
+/// bit in RocksDB's MANIFEST, one in a table file, and a Raft log that was replaced by an older
+/// copy.
+///
+/// `damage_and_recover` takes a label, the index of the master and a function that damages its data
+/// directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_tables_and_an_outdated_log_on_the_first_master_are_detected() -> anyhow::Result<()>
 {
@@ -336,7 +343,7 @@ async fn damaged_tables_and_an_outdated_log_on_the_first_master_are_detected() -
     // Replace the log with the outdated copy.
     fixture
         .damage_and_recover("the log of yesterday", 0, |data| {
-            let test_dir = data.ancestors().nth(2).context("the directory of the world")?;
+            let test_dir = data.ancestors().nth(2).context("the test directory")?;
             std::fs::remove_dir_all(data.join("log"))?;
             copy(&test_dir.join("yesterday"), &data.join("log"))
         })

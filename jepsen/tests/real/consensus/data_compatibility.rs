@@ -80,7 +80,7 @@ impl Fixture {
         let pid = rustix::process::Pid::from_child(&process);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
         let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
-        ensure!(exit_status.success(), "it ended with {exit_status}: {}", self.log());
+        ensure!(exit_status.success(), "the master exited with {exit_status}: {}", self.log());
         Ok(())
     }
 
@@ -135,33 +135,42 @@ impl Fixture {
     }
 }
 
-/// Returns whether `found` contains everything in `expected`, with equal values. Objects may have
+/// Returns whether `actual` contains everything in `expected`, with equal values. Objects may have
 /// additional fields at any depth, because later versions add fields. Arrays must have the same
 /// length.
-fn contains_json(found: &Value, expected: &Value) -> bool {
-    match (found, expected) {
-        (Value::Object(found), Value::Object(expected)) => expected.iter().all(|(name, value)| {
-            found.get(name).is_some_and(|actual| contains_json(actual, value))
+fn contains_json(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => expected.iter().all(|(name, value)| {
+            actual.get(name).is_some_and(|actual_value| contains_json(actual_value, value))
         }),
-        (Value::Array(found), Value::Array(expected)) => {
-            found.len() == expected.len()
-                && found.iter().zip(expected).all(|(actual, value)| contains_json(actual, value))
+        (Value::Array(actual), Value::Array(expected)) => {
+            actual.len() == expected.len()
+                && actual
+                    .iter()
+                    .zip(expected)
+                    .all(|(actual_value, value)| contains_json(actual_value, value))
         }
-        _ => found == expected,
+        _ => actual == expected,
     }
 }
 
 /// Returns the paths of all archived data directories, sorted by name.
 fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
-    let mut found: Vec<PathBuf> =
+    let mut archives: Vec<PathBuf> =
         std::fs::read_dir(dir)?.flatten().map(|entry| entry.path()).collect();
-    found.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
-    found.sort();
-    ensure!(!found.is_empty(), "there are no fixtures");
-    Ok(found)
+    archives.retain(|path| path.to_string_lossy().ends_with(".tar.gz"));
+    archives.sort();
+    ensure!(!archives.is_empty(), "there are no fixtures");
+    Ok(archives)
 }
 
+/// Starts the current master on each archived data directory of an earlier version, and checks that
+/// it keeps the data and upgrades its feature level (the version of the replicated commands and
+/// data).
+///
+/// Each archive has an `expect.json` with what the earlier version reported. Each gets a loopback
+/// address of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_directories_of_earlier_versions_start_and_keep_their_contents() -> anyhow::Result<()>
 {
@@ -182,15 +191,15 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
         ensure!(jobs.len() >= 7, "{name}: it held {} jobs", jobs.len());
         for job in jobs {
             let jid = job["jid"].as_str().or(job["value"]["jid"].as_str()).context("a jid")?;
-            let found = fixture.run_cli(&["job", "show", jid])?;
-            ensure!(contains_json(&found, job), "{name}: the job {jid} was {job} and is {found}");
+            let actual = fixture.run_cli(&["job", "show", jid])?;
+            ensure!(contains_json(&actual, job), "{name}: the job {jid} was {job} and is {actual}");
         }
 
         for (section, args) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
-            let found = fixture.run_cli(&args)?;
+            let actual = fixture.run_cli(&args)?;
             ensure!(
-                contains_json(&found, &expected[section]),
-                "{name}: {section} were {} and are {found}",
+                contains_json(&actual, &expected[section]),
+                "{name}: {section} were {} and are {actual}",
                 expected[section]
             );
         }
@@ -220,7 +229,7 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
             .await?;
         ensure!(
             fixture.run_cli(&["config", "get"])?["snapshot_mib_per_second"] == 17,
-            "{name}: what it was told is gone"
+            "{name}: the new setting was lost in the restart"
         );
         fixture.stop().await?;
     }
@@ -228,6 +237,8 @@ async fn data_directories_of_earlier_versions_start_and_keep_their_contents() ->
     Ok(())
 }
 
+/// Checks that a master refuses data with a higher feature level (format version) than it knows. It
+/// must not quarantine that data, as it would corrupt data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() -> anyhow::Result<()>
 {
@@ -236,6 +247,8 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
 
     // Raise the stored feature level, as if a newer version had written the data.
     let data = fixture.home.path().join("data");
+
+    // `state/CURRENT` begins with the name of the live database's directory.
     let current = std::fs::read_to_string(data.join("state/CURRENT"))?;
     let live = data.join("state").join(current.split(' ').next().context("a name")?);
     {
@@ -263,7 +276,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
     let mut process = fixture.process.take().context("it was started")?;
     let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
     let log = fixture.log();
-    ensure!(exit_status.code() == Some(78), "it ended with {exit_status}: {log}");
+    ensure!(exit_status.code() == Some(78), "the master exited with {exit_status}: {log}");
 
     let required_level = format!("feature level {}", LEVEL + 1);
     let supported_level = format!("knows up to level {LEVEL}");
@@ -273,18 +286,18 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
         "Nothing is damaged",
         "install a version on this machine that knows",
     ] {
-        ensure!(log.contains(part), "{part:?} is not said: {log}");
+        ensure!(log.contains(part), "{part:?} is not in the log: {log}");
     }
 
-    ensure!(!data.join("quarantine").exists(), "it was called corrupt: {log}");
+    ensure!(!data.join("quarantine").exists(), "the data was quarantined: {log}");
     Ok(())
 }
 
 #[test]
 fn contains_json_allows_only_additional_fields() {
-    let found = serde_json::json!({"a": [{"b": 1, "new": 2}], "c": 3});
-    assert!(contains_json(&found, &serde_json::json!({"a": [{"b": 1}]})));
-    assert!(!contains_json(&found, &serde_json::json!({"a": [{"b": 2}]})));
-    assert!(!contains_json(&found, &serde_json::json!({"a": []})));
-    assert!(!contains_json(&found, &serde_json::json!({"d": 1})));
+    let actual = serde_json::json!({"a": [{"b": 1, "new": 2}], "c": 3});
+    assert!(contains_json(&actual, &serde_json::json!({"a": [{"b": 1}]})));
+    assert!(!contains_json(&actual, &serde_json::json!({"a": [{"b": 2}]})));
+    assert!(!contains_json(&actual, &serde_json::json!({"a": []})));
+    assert!(!contains_json(&actual, &serde_json::json!({"d": 1})));
 }

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const VOLUME_MIB: u64 = 320;
 
 /// The free space left on the full test file system, in bytes. It is less than an eighth of the 32
-/// MiB reserve.
+/// MiB that the masters are configured to keep free.
 const FULL_DISK_FREE_BYTES: u64 = 3 * 1024 * 1024 / 2;
 
 /// The time for which a master is paused. Its maintenance task flushes the tables every 30 s, so a
@@ -38,18 +38,18 @@ struct Fixture {
 impl Fixture {
     async fn new() -> anyhow::Result<Self> {
         let master_extra = "disk_reserve_mib: 32\n".to_owned();
-        let world = RealCluster::start_masters_only(RealClusterOptions {
+        let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
             masters: 3,
             minions: 1,
             master_extra,
             ..RealClusterOptions::default()
         })
         .await?;
-        Ok(Self { world, value: 60_000 })
+        Ok(Self { world: test_cluster, value: 60_000 })
     }
 
-    /// Increments the setting `count` times through any of these `masters`, retrying each write
-    /// until it is acknowledged.
+    /// Increments the cluster setting `job_ttl_ms` `count` times through any of these `masters`,
+    /// retrying each write until it is acknowledged.
     async fn write(&mut self, masters: &[usize], count: u64) -> anyhow::Result<()> {
         let mut client = self.world.cluster.client_of(masters);
         for _ in 0..count {
@@ -65,7 +65,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Waits until `master` has the last acknowledged value of the setting.
+    /// Waits until `master` has the last acknowledged value of the setting `job_ttl_ms`.
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
@@ -130,12 +130,15 @@ impl Fixture {
     async fn wait_for_exit(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
         let process =
             self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
-        let exit = process.wait(TIMEOUT).await.context("it goes on running")?;
+        let exit = process.wait(TIMEOUT).await.context("the master did not exit")?;
         self.world.cluster.fleet.masters[master].process = None;
         Ok((exit.status.code(), exit.last_lines.join("\n")))
     }
 }
 
+/// Checks that a master whose free space is below its configured reserve rejects writes, keeps
+/// running, and catches up later. `fixture.write` takes the masters to use and the number of
+/// writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continue()
 -> anyhow::Result<()> {
@@ -275,8 +278,12 @@ fn rerun_in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     namespace::run_inside("-m", test).map(Some)
 }
 
+/// Checks that a master with a full disk rejects writes and recovers without a restart, and that a
+/// read-only disk stops it. `fixture.write` takes the masters to use and the number of writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> anyhow::Result<()> {
+    // Mounting a small disk needs a namespace, so the test runs itself again inside one. The outer
+    // process has nothing more to do.
     let name =
         "consensus::full_disk::a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master";
     if rerun_in_namespace(name)?.is_some() {
@@ -293,7 +300,7 @@ async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> a
     let ballast = volume.fill()?;
     fixture.wait_for_disk_full_error(1).await?;
     fixture.write(&[0, 2], 20).await?;
-    ensure!(fixture.world.leader(0).await? != 1, "a master without room does not lead");
+    ensure!(fixture.world.leader(0).await? != 1, "a master with a full disk is the leader");
 
     fixture.expect_disk_full_error(1)?;
 
@@ -335,8 +342,12 @@ async fn check_read_only_disk(fixture: &mut Fixture, volume: &Volume) -> anyhow:
     Ok(())
 }
 
+/// Checks that a master whose disk fills up while its process is frozen recovers once space is
+/// freed. `fixture.write` takes the masters to use and the number of writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Result<()> {
+    // Mounting a small disk needs a namespace, so the test runs itself again inside one. The outer
+    // process has nothing more to do.
     if rerun_in_namespace(
         "consensus::full_disk::a_full_disk_under_a_paused_master_needs_only_free_space",
     )?
@@ -355,7 +366,7 @@ async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Re
 
     // Pause the master and fill its disk. Wait until its next flush is due.
     let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
-    ensure!(process.freeze_and_wait(TIMEOUT).await, "it does not stand still");
+    ensure!(process.freeze_and_wait(TIMEOUT).await, "the master did not pause");
 
     let ballast = volume.fill()?;
     fixture.write(&[0, 2], 20).await?;

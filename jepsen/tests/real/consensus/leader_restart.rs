@@ -5,14 +5,16 @@ use saltern_jepsen::real::RealCluster;
 use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
+/// Checks that a restarted leader starts a new term.
+///
 /// A leader that crashed may have sent entries that never reached its own log. If it continued to
 /// lead in its old term, it would reuse their indexes for other entries, and the masters' states
-/// would diverge. The `crashes` mix found this as jobs that one master lacked.
+/// would diverge. Crash testing found this as jobs that one master lacked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_leader_does_not_continue_in_its_old_term() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 0).await?;
-    let leader = world.leader(0).await?;
-    let term = world
+    let mut test_cluster = RealCluster::start(/* masters */ 3, /* minions */ 0).await?;
+    let leader = test_cluster.leader(0).await?;
+    let term = test_cluster
         .cluster
         .client(leader)
         .get::<ClusterStatus>("/v1/cluster/status", "")
@@ -22,15 +24,15 @@ async fn a_restarted_leader_does_not_continue_in_its_old_term() -> anyhow::Resul
 
     // Kill all masters, and restart them with the old leader first.
     for number in 0..3 {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
     for number in [leader, (leader + 1) % 3, (leader + 2) % 3] {
-        world.start_master(number)?;
+        test_cluster.start_master(number)?;
     }
 
     for number in 0..3 {
-        let status = world.cluster.wait_for_serving(number, Duration::from_secs(30)).await?;
+        let status = test_cluster.cluster.wait_for_serving(number, Duration::from_secs(30)).await?;
         assert!(
             status.term > term,
             "master-{} is in term {}, the dead leader's was {term}",

@@ -8,11 +8,12 @@
 
 use std::process::Command;
 
-/// The time for which the clients of one mix run, in seconds. Start-up and the final reads take
-/// extra time.
+/// The time for which the clients of one Jepsen run are active, in seconds. Start-up and the final
+/// reads take extra time.
 const SECONDS: u32 = 30;
 
-/// Runs the Jepsen mix named `mix` on real processes, and asserts that its verdict is `pass`.
+/// Runs `mix`, a named combination of workloads and faults, on real processes, and asserts that its
+/// verdict is `pass`.
 fn assert_mix_passes(mix: &str, seed: u32, extra_args: &[&str]) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
     command

@@ -7,10 +7,15 @@ use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, KeyView};
 use std::time::Duration;
 
+/// Checks that the last of three masters refuses writes but serves reads with a warning, and that
+/// jobs run again once a second master is back.
+///
+/// The first argument of `saltern`, `wait`, `wait_for_connected` and `leader` selects the master to
+/// ask.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         minions: 4,
         ..RealClusterOptions::default()
@@ -18,32 +23,32 @@ async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns
     .await?;
 
     // Start four minions and accept three of their keys.
-    let ca_fingerprint = world.cluster.ca_fingerprint.clone();
+    let ca_fingerprint = test_cluster.cluster.ca_fingerprint.clone();
     for number in 0..4 {
-        world.cluster.fleet.write_minion_config(number, &ca_fingerprint)?;
-        world.cluster.fleet.start_minion(number)?;
+        test_cluster.cluster.fleet.write_minion_config(number, &ca_fingerprint)?;
+        test_cluster.cluster.fleet.start_minion(number)?;
     }
 
-    world
+    test_cluster
         .cluster
         .wait(0, "four pending keys", "/v1/keys", |keys: &Vec<KeyView>| keys.len() == 4)
         .await?;
-    let accepted = world.saltern(&[0], &["key", "accept", "minion-[123]"])?;
+    let accepted = test_cluster.saltern(&[0], &["key", "accept", "minion-[123]"])?;
     assert_eq!(accepted.status.code(), Some(0), "{}", describe_output(&accepted));
 
-    world.cluster.wait_for_connected(0, 3).await?;
-    let leader = world.leader(0).await?;
+    test_cluster.cluster.wait_for_connected(0, 3).await?;
+    let leader = test_cluster.leader(0).await?;
     let survivor = (leader + 1) % 3;
-    world.cluster.wait_for_connected(survivor, 3).await?;
+    test_cluster.cluster.wait_for_connected(survivor, 3).await?;
 
     // Kill two of the three masters, including the leader.
     for number in (0..3).filter(|number| *number != survivor) {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
     // Writes fail with exit code 75 (temporary failure).
     for arguments in [vec!["run", "*", "test.ping"], vec!["key", "accept", "minion-4"]] {
-        let output = world.saltern(&[survivor], &arguments)?;
+        let output = test_cluster.saltern(&[survivor], &arguments)?;
         assert_eq!(output.status.code(), Some(75), "{arguments:?}: {}", describe_output(&output));
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("no quorum"),
@@ -53,7 +58,7 @@ async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns
     }
 
     // Reads succeed, with a warning.
-    let listed = world.saltern(&[survivor], &["job", "list"])?;
+    let listed = test_cluster.saltern(&[survivor], &["job", "list"])?;
     assert_eq!(listed.status.code(), Some(0), "{}", describe_output(&listed));
     assert!(
         String::from_utf8_lossy(&listed.stderr).contains("no quorum"),
@@ -63,36 +68,38 @@ async fn without_a_quorum_writes_fail_and_reads_are_stale_until_a_master_returns
 
     // One restarted master restores the quorum, and jobs run again.
     let restarted = (survivor + 1) % 3;
-    world.start_master(restarted)?;
-    world
+    test_cluster.start_master(restarted)?;
+    test_cluster
         .cluster
         .wait(survivor, "a quorum", "/v1/cluster/status", |status: &ClusterStatus| status.quorum)
         .await?;
-    world.cluster.wait_for_connected(survivor, 3).await?;
-    let mut client = world.cluster.client_of(&[survivor, restarted]);
+    test_cluster.cluster.wait_for_connected(survivor, 3).await?;
+    let mut client = test_cluster.cluster.client_of(&[survivor, restarted]);
     let view =
         jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 3, "{:?}", view.missing);
     Ok(())
 }
 
+/// Checks that a follower that was down while the others purged their logs catches up from a
+/// snapshot, and then serves again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot()
 -> anyhow::Result<()> {
     let master_extra = "snapshot_entries: 200\nlog_keep_entries: 20\n".to_owned();
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 1,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let leader = world.leader(0).await?;
+    let leader = test_cluster.leader(0).await?;
     let offline = (leader + 1) % 3;
-    world.kill_master(offline)?;
+    test_cluster.kill_master(offline)?;
 
     // Write 700 entries, so that the others purge those that the offline master lacks.
-    let mut client = world.cluster.client_of(&[leader, (leader + 2) % 3]);
+    let mut client = test_cluster.cluster.client_of(&[leader, (leader + 2) % 3]);
     for value in 60_000..60_700_u64 {
         // On a busy machine the two remaining masters may briefly lose contact, so retry.
         let mut attempts_left = 20;
@@ -105,15 +112,15 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
         }
     }
 
-    world.start_master(offline)?;
+    test_cluster.start_master(offline)?;
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
-    world.cluster.wait(offline, "the newest setting", "/v1/config", caught_up).await?;
-    let log = std::fs::read_to_string(world.cluster.fleet.masters[offline].dir.join("log"))?;
-    assert!(log.contains("installed a snapshot"), "it came by snapshot, not by the log:\n{log}");
+    test_cluster.cluster.wait(offline, "the newest setting", "/v1/config", caught_up).await?;
+    let log = std::fs::read_to_string(test_cluster.cluster.fleet.masters[offline].dir.join("log"))?;
+    assert!(log.contains("installed a snapshot"), "the master must catch up by snapshot:\n{log}");
 
     // The master that caught up can run jobs again.
     let view = jobs::run(
-        &mut world.cluster.client(offline),
+        &mut test_cluster.cluster.client(offline),
         &jobs::for_all("test.ping", &[]),
         Duration::from_secs(30),
     )
@@ -122,9 +129,11 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     Ok(())
 }
 
+/// Checks that the cluster status reports a lost master at once. The failure tolerance, the number
+/// of further masters that may fail, must then be 0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         ..RealClusterOptions::default()
     })
@@ -132,17 +141,17 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
 
     // Lose each master in turn, by killing or by pausing it.
     for (lost, freezes) in [(2, false), (1, true), (0, false)] {
-        world.cluster.wait_for_voters(3).await?;
-        let process = world.cluster.fleet.masters[lost].process.as_ref().expect("it runs");
+        test_cluster.cluster.wait_for_voters(3).await?;
+        let process = test_cluster.cluster.fleet.masters[lost].process.as_ref().expect("it runs");
         if freezes {
             assert!(process.freeze_and_wait(Duration::from_secs(30)).await);
         } else {
-            world.kill_master(lost)?;
+            test_cluster.kill_master(lost)?;
         }
 
         // The very next status of each other master must already show the loss.
         for other in (0..3).filter(|other| *other != lost) {
-            let status = world
+            let status = test_cluster
                 .cluster
                 .client(other)
                 .get::<ClusterStatus>("/v1/cluster/status", "")
@@ -155,9 +164,10 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
             );
         }
 
-        match &world.cluster.fleet.masters[lost].process {
+        // Bring the lost master back. Only a paused one still has a process.
+        match &test_cluster.cluster.fleet.masters[lost].process {
             Some(frozen) => frozen.thaw(),
-            None => world.start_master(lost)?,
+            None => test_cluster.start_master(lost)?,
         }
     }
 

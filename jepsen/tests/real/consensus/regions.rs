@@ -43,14 +43,19 @@ async fn start_in_three_regions(master_extra: &str) -> anyhow::Result<RealCluste
     .await
 }
 
-async fn status(world: &RealCluster, master: usize) -> anyhow::Result<ClusterStatus> {
-    Ok(world.cluster.client(master).get::<ClusterStatus>("/v1/cluster/status", "").await?.value)
+async fn status(test_cluster: &RealCluster, master: usize) -> anyhow::Result<ClusterStatus> {
+    Ok(test_cluster
+        .cluster
+        .client(master)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value)
 }
 
 /// Polls the cluster status of `master` until it satisfies `condition`, and returns it. Failed
 /// requests are retried. `description` names the condition in the timeout error.
 async fn wait_for_status(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     description: &str,
     limit: Duration,
@@ -59,7 +64,7 @@ async fn wait_for_status(
     let mut last_seen = String::from("nothing");
     let poll = async {
         loop {
-            match status(world, master).await {
+            match status(test_cluster, master).await {
                 Ok(status) if condition(&status) => return status,
                 Ok(status) => last_seen = format!("{status:?}"),
                 Err(error) => last_seen = error.to_string(),
@@ -68,8 +73,8 @@ async fn wait_for_status(
         }
     };
 
-    let found = tokio::time::timeout(limit, poll).await;
-    found.map_err(|_| {
+    let result = tokio::time::timeout(limit, poll).await;
+    result.map_err(|_| {
         anyhow::anyhow!("waited {limit:?} for {description} in vain; last seen: {last_seen}")
     })
 }
@@ -108,19 +113,27 @@ fn is_measured(status: &ClusterStatus) -> bool {
         == 2
 }
 
+/// Runs three masters in three regions, connected by a relay that delays their traffic, and
+/// compares the loss of a region with the cluster's own forecast of it. The first master is in
+/// `eu`, the preferred region for the leader.
+///
+/// A timing profile is a set of Raft timeouts. `lan` suits a single site, and `geo` distant
+/// regions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()> {
     let clock = SystemClock::new();
 
     // The configuration names no timing profile, so the first master starts with the one for a
     // single site. Once the latencies are measured, the masters restart one by one with `geo`.
-    let mut world = start_in_three_regions("preferred_region: eu\n").await?;
-    let relayed = world.cluster.fleet.relay.as_ref().map_or(0, |relay| relay.connections());
+    let mut test_cluster = start_in_three_regions("preferred_region: eu\n").await?;
+    let relayed = test_cluster.cluster.fleet.relay.as_ref().map_or(0, |relay| relay.connections());
     assert!(
         relayed >= 6,
         "every master speaks with every other one through the relay: {relayed} connections"
     );
-    world
+
+    // Shorten the time for which the preferred region must be healthy before it takes the lead.
+    test_cluster
         .cluster
         .client(0)
         .put::<_, Value>("/v1/config/preferred_region_seconds", &Value::from(3))
@@ -129,7 +142,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     let wait_limit = Duration::from_secs(90);
     for master in 1..3 {
         let with_geo = wait_for_status(
-            &world,
+            &test_cluster,
             master,
             "every master to run with the profile geo",
             wait_limit,
@@ -144,9 +157,14 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     // The leader handed over before its restart. Its region must get the leadership back.
     let settled =
         |status: &ClusterStatus| runs_geo(status) && is_measured(status) && leads_in(status, "eu");
-    let before =
-        wait_for_status(&world, 0, "every way to be measured, and eu to lead", wait_limit, settled)
-            .await?;
+    let before = wait_for_status(
+        &test_cluster,
+        0,
+        "all round trips to be measured, and eu to lead",
+        wait_limit,
+        settled,
+    )
+    .await?;
 
     // The measured round trips are at least the relay's delay. There is no upper bound, because
     // that depends on this machine's load.
@@ -155,9 +173,10 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
         assert!(round_trip.p50_us >= 100_000, "{}: {round_trip:?}", member.name);
     }
 
-    // An unsuitable profile is rejected with the measured latency and the profile that fits. With
-    // two masters 220 ms apart, a busy machine may find that no profile fits.
-    let refused = world.saltern(&[0], &["config", "set", "profile", "lan"])?;
+    // An unsuitable profile is rejected as a usage error (64), with the measured latency and the
+    // profile that fits. With two masters 220 ms apart, a busy machine may find that no profile
+    // fits.
+    let refused = test_cluster.saltern(&[0], &["config", "set", "profile", "lan"])?;
     assert_eq!(refused.status.code(), Some(64), "{}", describe_output(&refused));
 
     let fitting = ["set the profile geo", "at most 250 ms is supported"];
@@ -168,8 +187,8 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     );
 
     // Under background load, a commit takes at least one round trip, and there is no election.
-    let load = WriteProbe::start(world.cluster.client(0), clock.clone());
-    let mut client = world.cluster.client(0);
+    let load = WriteProbe::start(test_cluster.cluster.client(0), clock.clone());
+    let mut client = test_cluster.cluster.client(0);
     let mut commits = Vec::new();
     for _ in 0..15 {
         let started_at = clock.monotonic();
@@ -182,38 +201,38 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     load.end().await;
     assert!(commits[0] >= ROUND_TRIP, "a majority is a round trip away: {commits:?}");
 
-    let after_load = status(&world, 0).await?;
+    let after_load = status(&test_cluster, 0).await?;
     assert_eq!(
         (after_load.term, &after_load.leader),
         (before.term, &before.leader),
-        "no election without need"
+        "there was a needless election"
     );
 
     // Get the forecast for the loss of the leader's region.
-    let forecast = forecast_region_loss(&world.cluster, "eu").await?;
+    let forecast = forecast_region_loss(&test_cluster.cluster, "eu").await?;
 
     // Only check that the predicted gap is plausible. The benchmarks measure its accuracy.
-    let (least, most) = forecast.write_gap_ms.expect("two of three are a majority");
-    assert!(0 < least && least <= most, "{forecast:?}");
+    let (gap_min_ms, gap_max_ms) = forecast.write_gap_ms.expect("two of three are a majority");
+    assert!(0 < gap_min_ms && gap_min_ms <= gap_max_ms, "{forecast:?}");
 
     let candidates: Vec<_> =
         forecast.after.candidates.iter().map(|candidate| candidate.name.as_str()).collect();
     assert_eq!(candidates, ["master-2", "master-3"]);
 
     // Now really lose that region, and wait until writes succeed again.
-    let probe = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
+    let probe = WriteProbe::start(test_cluster.cluster.client_of(&[1, 2]), clock.clone());
     probe.wait_for_writes(3).await?;
-    world.kill_master(0)?;
+    test_cluster.kill_master(0)?;
     probe.wait_for_writes(probe.written() + 10).await?;
     let gap = probe.end().await;
     println!(
-        "write gap {gap:?}, foretold {:?} ms; commit p50 {:?}",
+        "write gap {gap:?}, predicted {:?} ms; commit p50 {:?}",
         forecast.write_gap_ms, commits[7]
     );
 
     // Consistent reads work, and a predicted candidate leads. It must remain the leader while the
     // cluster is idle, which shows that its heartbeats arrive in time.
-    let before_idle = world
+    let before_idle = test_cluster
         .cluster
         .client(1)
         .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
@@ -221,7 +240,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
         .value;
     tokio::time::sleep(Duration::from_secs(6)).await;
 
-    let after_idle = world
+    let after_idle = test_cluster
         .cluster
         .client(2)
         .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
@@ -230,7 +249,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
     assert_eq!(
         (after_idle.term, &after_idle.leader),
         (before_idle.term, &before_idle.leader),
-        "no election without need"
+        "there was a needless election"
     );
     assert!(
         candidates.contains(&before_idle.leader.as_deref().unwrap_or("(none)")),
@@ -240,7 +259,7 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
 
     // With one master dead, the forecast must show that a second loss ends the quorum.
     let second_loss: Answer<saltern_wire::api::Forecast> =
-        world.cluster.client(1).get("/v1/cluster/forecast", "lose=region%3Aus").await?;
+        test_cluster.cluster.client(1).get("/v1/cluster/forecast", "lose=region%3Aus").await?;
     assert!(
         !second_loss.value.after.quorum && second_loss.value.write_gap_ms.is_none(),
         "{second_loss:?}"
@@ -249,15 +268,16 @@ async fn a_cluster_over_three_regions_behaves_as_forecast() -> anyhow::Result<()
 
     // Restart the master in the preferred region. It must lead again after it has been healthy for
     // a while, and then remain the leader.
-    world.start_master(0)?;
-    let back =
-        wait_for_status(&world, 1, "eu to lead again", wait_limit, |status| leads_in(status, "eu"))
-            .await?;
+    test_cluster.start_master(0)?;
+    let back = wait_for_status(&test_cluster, 1, "eu to lead again", wait_limit, |status| {
+        leads_in(status, "eu")
+    })
+    .await?;
     tokio::time::sleep(Duration::from_secs(4)).await;
     let later =
-        wait_for_status(&world, 1, "a leader", wait_limit, |status| status.leader.is_some())
+        wait_for_status(&test_cluster, 1, "a leader", wait_limit, |status| status.leader.is_some())
             .await?;
-    assert_eq!((later.term, &later.leader), (back.term, &back.leader), "it does not flap");
+    assert_eq!((later.term, &later.leader), (back.term, &back.leader), "the leader changed again");
     assert_eq!(
         Settings::default().preferred_region,
         "",
@@ -294,6 +314,8 @@ async fn start_with_distant_master(dir: &std::path::Path) -> anyhow::Result<Clus
     Ok(cluster)
 }
 
+/// Checks that a distant master that does not vote (a Raft learner) still serves minions, jobs and
+/// reads. Masters 0 and 1 are the voters, and master 2, named `master-3`, is the learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
@@ -356,7 +378,7 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
         let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
         anyhow::ensure!(
             (keys.value.len(), keys.stale_ms) == (1, None),
-            "its reads are as fresh as any"
+            "the learner's read is stale or incomplete"
         );
         Ok(())
     })
@@ -386,18 +408,22 @@ async fn a_distant_learner_accepts_minions_publishes_jobs_and_serves_reads() -> 
     Ok(())
 }
 
+/// Checks the CLI's reads at the last of three masters: `--consistent` fails with 75 (temporary
+/// failure), and other reads say how old their data is. All commands go to master 2, named
+/// `master-3`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_age()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
-    let run_json = |arguments: &[&str], world: &RealCluster| -> anyhow::Result<Value> {
-        let output = world.saltern(&[2], arguments)?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
+    let run_json = |arguments: &[&str], test_cluster: &RealCluster| -> anyhow::Result<Value> {
+        let output = test_cluster.saltern(&[2], arguments)?;
         assert!(output.status.success(), "{}", describe_output(&output));
         Ok(serde_json::from_slice(&output.stdout)?)
     };
 
     // With a majority, consistent reads succeed and are not marked as stale.
-    let fresh = run_json(&["--consistent", "--as-of", "-o", "json", "cluster", "status"], &world)?;
+    let fresh =
+        run_json(&["--consistent", "--as-of", "-o", "json", "cluster", "status"], &test_cluster)?;
     assert!(fresh["stale_ms"].is_null() && fresh["value"]["quorum"] == true, "{fresh}");
     assert!(
         fresh["as_of"].is_u64() && fresh["revision"].as_u64().is_some_and(|revision| revision > 0),
@@ -405,18 +431,21 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
     );
     for command in [&["key", "list"][..], &["job", "list"], &["minion", "list"], &["config", "get"]]
     {
-        let output = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
+        let output = test_cluster.saltern(&[2], &[&["--consistent"][..], command].concat())?;
         assert!(output.status.success(), "{command:?}: {}", describe_output(&output));
     }
 
     // Kill the two other masters.
-    world.kill_master(0)?;
-    world.kill_master(1)?;
-    let cut_off =
-        wait_for_status(&world, 2, "the loss to be noticed", Duration::from_secs(30), |status| {
-            !status.quorum
-        })
-        .await?;
+    test_cluster.kill_master(0)?;
+    test_cluster.kill_master(1)?;
+    let cut_off = wait_for_status(
+        &test_cluster,
+        2,
+        "the loss to be noticed",
+        Duration::from_secs(30),
+        |status| !status.quorum,
+    )
+    .await?;
     assert_eq!(cut_off.failure_tolerance, 0);
 
     // Consistent reads now exit with 75. Other reads succeed with a warning.
@@ -427,9 +456,9 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
         &["config", "get"],
         &["cluster", "status"],
     ] {
-        let refused = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
+        let refused = test_cluster.saltern(&[2], &[&["--consistent"][..], command].concat())?;
         assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", describe_output(&refused));
-        let stale = world.saltern(&[2], command)?;
+        let stale = test_cluster.saltern(&[2], command)?;
         assert!(
             stale.status.success() && describe_output(&stale).contains("WARNING: this answer is"),
             "{command:?}: {}",
@@ -438,9 +467,9 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
     }
 
     // `--as-of` shows the age of the data, both in JSON and in text.
-    let stale = run_json(&["--as-of", "-o", "json", "config", "get"], &world)?;
+    let stale = run_json(&["--as-of", "-o", "json", "config", "get"], &test_cluster)?;
     assert!(stale["stale_ms"].as_u64().is_some_and(|ms| ms > 0), "{stale}");
-    let text_output = world.saltern(&[2], &["--as-of", "key", "list"])?;
+    let text_output = test_cluster.saltern(&[2], &["--as-of", "key", "list"])?;
     assert!(
         describe_output(&text_output).contains("as of 20")
             && describe_output(&text_output).contains("by master-3"),

@@ -19,13 +19,13 @@ const REUSED: &str = "this request id was already used for a different request";
 /// Sends one write to master `number` and returns the response or the error text. `line` is
 /// `METHOD PATH`. The request id consists of the byte `id`, repeated 16 times.
 async fn write(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     number: usize,
     id: u8,
     line: &str,
     body: &Value,
 ) -> Result<Value, String> {
-    let server = Server::Unix(world.cluster.fleet.masters[number].socket());
+    let server = Server::Unix(test_cluster.cluster.fleet.masters[number].socket());
     let mut client =
         Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
     let response = match line.split_once(' ') {
@@ -36,15 +36,21 @@ async fn write(
     response.map(|response| response.value).map_err(|error| error.to_string())
 }
 
+/// Checks that two callers can use the same request id, the key that makes a write safe to retry.
+/// The callers are the token `ci` and the local user.
+///
+/// `check_output` takes a command, its expected exit code and texts that it must print. Code 64 is
+/// a usage error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_id_is_scoped_to_its_caller() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
     let token =
         shell.run("saltern token create ci --role operator --function 'test.*' --target '*'")?;
     let id = "07".repeat(16);
 
-    let first = saltern(&world, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
+    let first =
+        saltern(&test_cluster, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
     ensure!(text(&first).contains("True"), "{}", describe_output(&first));
 
     // Another caller can use the same id for its own job, but not for a second, different one.
@@ -68,11 +74,15 @@ async fn a_request_id_is_scoped_to_its_caller() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks for each kind of write that its request id, the key that makes it safe to retry, holds
+/// across masters. The cluster has three masters and two minions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rejected()
 -> anyhow::Result<()> {
-    let world = RealCluster::start_with_slow_elections(3, 2).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start_with_slow_elections(3, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    // Start a slow batch that can be paused and killed, and extract its 20-digit jid.
     let sleeping_jid = shell
         .run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
     let job = |function: &str| serde_json::to_value(jobs::for_all(function, &[]));
@@ -84,8 +94,7 @@ async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rej
     };
     let label = |value: &str| json!({"set": {"role": value}, "remove": []});
     let key = |minion: &str| json!({"select": {"glob": minion}});
-    let member =
-        |change: &str| json!({"change": change, "master": world.cluster.fleet.masters[2].name});
+    let member = |change: &str| json!({"change": change, "master": test_cluster.cluster.fleet.masters[2].name});
     let job_action = |verb: &str| format!("POST /v1/jobs/{sleeping_jid}/{verb}");
     let same_route =
         |line: &str, first: Value, other: Value| (line.to_owned(), first, line.to_owned(), other);
@@ -123,20 +132,20 @@ async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rej
     // same id must be rejected, and a retry must get the original response.
     let mut failures = Vec::new();
     for (id, (line, body, other_line, other_body)) in (1..).zip(&writes) {
-        let first = write(&world, 0, id, line, body)
+        let first = write(&test_cluster, 0, id, line, body)
             .await
             .map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
 
         // Wait until the second master has applied the first request. Otherwise it could not reject
         // a reused id for a request that proposes no log entry.
-        world.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
+        test_cluster.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
 
-        let other = write(&world, 1, id, other_line, other_body).await;
+        let other = write(&test_cluster, 1, id, other_line, other_body).await;
         if !other.as_ref().is_err_and(|error| error.contains(REUSED)) {
             failures.push(format!("{other_line} under the id of {line}: {other:?}"));
         }
 
-        let retry = write(&world, 1, id, line, body).await;
+        let retry = write(&test_cluster, 1, id, line, body).await;
         let is_same = |response: &Value| {
             ["jid", "token", "epoch", "changed"].iter().all(|field| response[field] == first[field])
         };
@@ -151,9 +160,9 @@ async fn a_retry_at_another_master_gets_the_same_response_and_a_reused_id_is_rej
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_id_cannot_be_reused_for_a_different_secret_value() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 0).await?;
+    let test_cluster = RealCluster::start(1, 0).await?;
     let set = async |value: &str| {
-        write(&world, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await
+        write(&test_cluster, 0, 7, "POST /v1/secrets", &json!({"name": "db", "value": value})).await
     };
 
     let first = set("the first value").await;

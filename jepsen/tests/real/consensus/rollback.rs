@@ -32,8 +32,8 @@ impl Fixture {
     /// Starts three masters and the background load, and copies the second master's data directory
     /// while that master is stopped.
     async fn new() -> anyhow::Result<Self> {
-        let mut world = RealCluster::start(3, 1).await?;
-        let mut client = world.cluster.client_of(&[0, 1, 2]);
+        let mut test_cluster = RealCluster::start(3, 1).await?;
+        let mut client = test_cluster.cluster.client_of(&[0, 1, 2]);
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let load = tokio::spawn(async move {
@@ -46,8 +46,8 @@ impl Fixture {
             acknowledged
         });
 
-        world.kill_master(1)?;
-        let mut fixture = Self { world, acknowledged: Vec::new(), load, stop };
+        test_cluster.kill_master(1)?;
+        let mut fixture = Self { world: test_cluster, acknowledged: Vec::new(), load, stop };
         let copied =
             Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy_path()).output()?;
         ensure!(copied.status.success(), "{}", describe_output(&copied));

@@ -31,9 +31,10 @@ const ARRIVED_BYTES: u64 = 3 * 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the value of the metric `name` from the `/metrics` page of `master`.
-fn read_metric(world: &RealCluster, master: usize, name: &str) -> anyhow::Result<f64> {
-    let mut stream =
-        std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
+fn read_metric(test_cluster: &RealCluster, master: usize, name: &str) -> anyhow::Result<f64> {
+    let mut stream = std::os::unix::net::UnixStream::connect(
+        test_cluster.cluster.fleet.masters[master].socket(),
+    )?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
@@ -48,12 +49,12 @@ fn read_metric(world: &RealCluster, master: usize, name: &str) -> anyhow::Result
 
 /// Changes the cluster setting `name` through any of these `masters`.
 async fn set_config(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     masters: &[usize],
     name: &str,
     value: u64,
 ) -> anyhow::Result<()> {
-    let mut client = world.cluster.client_of(masters);
+    let mut client = test_cluster.cluster.client_of(masters);
     client.put::<_, Value>(&format!("/v1/config/{name}"), &serde_json::json!(value)).await?;
     Ok(())
 }
@@ -93,19 +94,21 @@ fn received_snapshot_bytes(data: &Path) -> u64 {
 }
 
 /// Returns the log of `master` since its last start.
-fn log_of(world: &RealCluster, master: usize) -> String {
-    world.cluster.fleet.masters[master]
+fn log_of(test_cluster: &RealCluster, master: usize) -> String {
+    test_cluster.cluster.fleet.masters[master]
         .process
         .as_ref()
         .map(|process| process.read_log())
         .unwrap_or_default()
 }
 
+/// Kills a follower while it receives a Raft snapshot, and checks that the next transfer reuses the
+/// bytes that had arrived. Writes must keep succeeding, and the transfer must cause no election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> anyhow::Result<()> {
     let master_extra =
         format!("{SLOW_ELECTIONS}snapshot_entries: 200\nlog_keep_entries: 20\nlog_level: info\n");
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 1,
         master_extra,
@@ -113,33 +116,38 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     })
     .await?;
 
-    // Store large returns, so that the snapshot is large.
+    // Store large returns, so that the snapshot is large. The command prints `LARGE_BYTES` of
+    // random base64 text.
     for _ in 0..LARGE_RETURNS {
         let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
         let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
-        let view = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
+        let view = jobs::run(&mut test_cluster.cluster.client(0), &job, TIMEOUT).await?;
         ensure!(view.returns.len() == 1, "{:?}", view.missing);
     }
 
     // Throttle snapshot transfers, so that one can be interrupted, and stop a follower.
-    let leader = world.leader(0).await?;
+    let leader = test_cluster.leader(0).await?;
     let follower = (leader + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != follower).collect();
-    set_config(&world, &others, "snapshot_mib_per_second", 2).await?;
-    world.kill_master(follower)?;
+    set_config(&test_cluster, &others, "snapshot_mib_per_second", 2).await?;
+    test_cluster.kill_master(follower)?;
 
     // Write until the leader has made a snapshot and purged the entries that the follower lacks.
-    let applied = read_metric(&world, leader, "saltern_raft_applied_index")?;
+    let applied = read_metric(&test_cluster, leader, "saltern_raft_applied_index")?;
     for value in 1..=500 {
-        set_config(&world, &others, "job_ttl_ms", 60_000 + value).await?;
+        set_config(&test_cluster, &others, "job_ttl_ms", 60_000 + value).await?;
     }
 
-    wait_until("a snapshot behind which the log is gone", || {
-        Ok(read_metric(&world, leader, "saltern_snapshot_index")? > applied + 100.0)
+    wait_until("a snapshot that purges the log", || {
+        Ok(read_metric(&test_cluster, leader, "saltern_snapshot_index")? > applied + 100.0)
     })
     .await?;
-    let before =
-        world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let before = test_cluster
+        .cluster
+        .client(leader)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value;
 
     // Keep writing in the background during the transfer.
     let stop = Arc::new(AtomicBool::new(false));
@@ -147,7 +155,7 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     let writer = {
         let stop = Arc::clone(&stop);
         let written = Arc::clone(&written);
-        let mut client = world.cluster.client_of(&others);
+        let mut client = test_cluster.cluster.client_of(&others);
         tokio::spawn(async move {
             let mut value = 100_000_u64;
             while !stop.load(Ordering::Relaxed) {
@@ -162,35 +170,35 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     };
 
     // Start the follower, kill it in the middle of the transfer, and start it again.
-    world.start_master(follower)?;
-    let data = world.cluster.fleet.masters[follower].data();
+    test_cluster.start_master(follower)?;
+    let data = test_cluster.cluster.fleet.masters[follower].data();
     wait_until("a part of the snapshot", || Ok(received_snapshot_bytes(&data) >= ARRIVED_BYTES))
         .await?;
-    world.kill_master(follower)?;
+    test_cluster.kill_master(follower)?;
     let partial = received_snapshot_bytes(&data);
-    world.start_master(follower)?;
+    test_cluster.start_master(follower)?;
 
     // Heartbeats to an offline master go unanswered, so count only from here on.
-    let unanswered = read_metric(&world, leader, "saltern_heartbeats_unanswered_total")?;
-    wait_until("the rest to be announced", || {
-        Ok(log_of(&world, follower).contains("receiving a snapshot"))
+    let unanswered = read_metric(&test_cluster, leader, "saltern_heartbeats_unanswered_total")?;
+    wait_until("the transfer to resume", || {
+        Ok(log_of(&test_cluster, follower).contains("receiving a snapshot"))
     })
     .await?;
     wait_until("the snapshot to be installed", || {
-        Ok(log_of(&world, follower).contains("installed a snapshot"))
+        Ok(log_of(&test_cluster, follower).contains("installed a snapshot"))
     })
     .await?;
 
     // The resumed transfer must reuse at least half of the bytes that had arrived.
-    let reused = read_metric(&world, follower, "saltern_snapshot_reused_bytes_total")?;
-    let fetched = read_metric(&world, follower, "saltern_snapshot_received_bytes_total")?;
+    let reused = read_metric(&test_cluster, follower, "saltern_snapshot_reused_bytes_total")?;
+    let fetched = read_metric(&test_cluster, follower, "saltern_snapshot_received_bytes_total")?;
     println!(
         "{partial} bytes had come, {reused} of them did not travel again, {fetched} came then"
     );
     ensure!(
         reused >= (partial / 2) as f64,
-        "{reused} of the {partial} bytes that had come count; it says {}",
-        log_of(&world, follower)
+        "only {reused} of the {partial} received bytes were reused; log: {}",
+        log_of(&test_cluster, follower)
     );
 
     // No background write may have failed, and the follower must catch up with the last one.
@@ -202,12 +210,17 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     );
 
     let newest = move |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(last);
-    world.cluster.wait(follower, "the newest value", "/v1/config", newest).await?;
-    let after =
-        world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let longest = read_metric(&world, leader, "saltern_heartbeat_max_seconds")?;
-    let limit = read_metric(&world, leader, "saltern_heartbeat_limit_seconds")?;
-    let late = read_metric(&world, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
+    test_cluster.cluster.wait(follower, "the newest value", "/v1/config", newest).await?;
+    let after = test_cluster
+        .cluster
+        .client(leader)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value;
+    let longest = read_metric(&test_cluster, leader, "saltern_heartbeat_max_seconds")?;
+    let limit = read_metric(&test_cluster, leader, "saltern_heartbeat_limit_seconds")?;
+    let late =
+        read_metric(&test_cluster, leader, "saltern_heartbeats_unanswered_total")? - unanswered;
     println!(
         "the longest heartbeat took {:.1} ms, {:.0} ms are allowed; {late} came late",
         longest * 1e3,
@@ -223,37 +236,41 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     Ok(())
 }
 
+/// Checks that the size of the Raft log, not only its number of entries, triggers a snapshot and a
+/// purge.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> anyhow::Result<()> {
     let master_extra = format!("{SLOW_ELECTIONS}log_compact_mib: 2\nlog_keep_mib: 1\n");
-    let world = RealCluster::start_with(RealClusterOptions {
+    let test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 1,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
+
+    // Run a job that returns `LARGE_BYTES` of random base64 text.
     let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
-    let view = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?;
+    let view = jobs::run(&mut test_cluster.cluster.client(0), &job, TIMEOUT).await?;
     ensure!(view.returns.len() == 1, "{:?}", view.missing);
 
     // The number of entries is too low to trigger a snapshot, so only their size can.
-    let entries = read_metric(&world, 0, "saltern_raft_applied_index")?;
+    let entries = read_metric(&test_cluster, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
 
     wait_until("a snapshot, and the log to be short", || {
-        let index = read_metric(&world, 0, "saltern_snapshot_index")?;
-        let log = read_metric(&world, 0, "saltern_raft_log_bytes")?;
+        let index = read_metric(&test_cluster, 0, "saltern_snapshot_index")?;
+        let log = read_metric(&test_cluster, 0, "saltern_raft_log_bytes")?;
         Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
     })
     .await?;
 
     // The return is still readable after its log entry was purged.
-    let view = jobs::look_up(&mut world.cluster.client(0), view.summary.jid).await?;
+    let view = jobs::look_up(&mut test_cluster.cluster.client(0), view.summary.jid).await?;
     ensure!(
         view.returns.len() == 1,
-        "what the log no longer holds is in the truth: {:?}",
+        "the return was lost when the log was purged: {:?}",
         view.missing
     );
     Ok(())
@@ -279,10 +296,13 @@ fn tamper_with_return(data: &Path, jid: JobId) -> anyhow::Result<()> {
     Ok(kv.flush()?)
 }
 
+/// Checks that a master whose state machine differs from the majority's detects that, stops serving
+/// (quarantine), and gets the correct state by rejoining. A tick is a log entry that advances the
+/// cluster's logical time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<()> {
     let master_extra = format!("{SLOW_ELECTIONS}snapshot_entries: 40\nlog_keep_entries: 20\n");
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 1,
         master_extra,
@@ -290,74 +310,75 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
     })
     .await?;
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &["echo right".into()]);
-    let jid = jobs::run(&mut world.cluster.client(0), &job, TIMEOUT).await?.summary.jid;
-    let victim = (world.leader(0).await? + 1) % 3;
+    let jid = jobs::run(&mut test_cluster.cluster.client(0), &job, TIMEOUT).await?.summary.jid;
+    let victim = (test_cluster.leader(0).await? + 1) % 3;
     let others: Vec<usize> = (0..3).filter(|number| *number != victim).collect();
 
     // Write until the victim has made a snapshot, which flushes its tables to disk.
-    let before = read_metric(&world, victim, "saltern_raft_applied_index")?;
+    let before = read_metric(&test_cluster, victim, "saltern_raft_applied_index")?;
     for value in 1..=100 {
-        set_config(&world, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
+        set_config(&test_cluster, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
     }
 
-    wait_until("a snapshot at the one that is to be odd", || {
-        Ok(read_metric(&world, victim, "saltern_snapshot_index")? > before)
+    wait_until("a snapshot at the victim", || {
+        Ok(read_metric(&test_cluster, victim, "saltern_snapshot_index")? > before)
     })
     .await?;
 
     // Change a stored return. The offline check cannot detect that.
-    world.kill_master(victim)?;
-    tamper_with_return(&world.cluster.fleet.masters[victim].data(), jid)?;
-    let checked = command(&world, victim, &["check"])?;
+    test_cluster.kill_master(victim)?;
+    tamper_with_return(&test_cluster.cluster.fleet.masters[victim].data(), jid)?;
+    let checked = command(&test_cluster, victim, &["check"])?;
     ensure!(
         checked.status.code() == Some(0),
-        "nothing by itself tells: {}",
+        "the offline check should find nothing: {}",
         describe_output(&checked)
     );
 
     // Open a job for a dead minion. While a job waits for a return, the leader keeps committing
     // ticks, and the masters compare their states at every tick.
-    world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
-    jobs::submit(&mut world.cluster.client_of(&others), &job).await?;
+    test_cluster.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+    jobs::submit(&mut test_cluster.cluster.client_of(&others), &job).await?;
 
-    // The restarted victim must notice the difference, quarantine itself and exit with 65.
-    world.start_master(victim)?;
-    let process = world.cluster.fleet.masters[victim].process.as_mut().context("it was started")?;
-    let exit =
-        process.wait(TIMEOUT).await.context("a master with another state goes on running")?;
+    // The restarted victim must notice the difference, quarantine itself and exit with 65 (corrupt
+    // data).
+    test_cluster.start_master(victim)?;
+    let process =
+        test_cluster.cluster.fleet.masters[victim].process.as_mut().context("it was started")?;
+    let exit = process.wait(TIMEOUT).await.context("the diverged master did not exit")?;
     let log = exit.last_lines.join("\n");
-    world.cluster.fleet.masters[victim].process = None;
-    ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
+    test_cluster.cluster.fleet.masters[victim].process = None;
+    ensure!(exit.status.code() == Some(65), "the master exited with {:?}: {log}", exit.status);
 
     for part in [
         "differs from the one on which a majority agrees",
         "is quarantined",
         "saltern-master rejoin",
     ] {
-        ensure!(log.contains(part), "{part:?} is not said: {log}");
+        ensure!(log.contains(part), "{part:?} is not in the log: {log}");
     }
 
     // The other masters still serve the correct return and accept writes.
     for master in &others {
-        let mut client = world.cluster.client(*master);
+        let mut client = test_cluster.cluster.client(*master);
         let view: JobView = client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
         let value = view.returns.values().next().context("its return")?.value.clone();
         ensure!(value.to_string().contains("right"), "master {} serves {value}", master + 1);
     }
 
-    set_config(&world, &others, "job_ttl_ms", 70_000).await?;
+    set_config(&test_cluster, &others, "job_ttl_ms", 70_000).await?;
 
     // After a rejoin, the victim has the correct return and the newest write.
-    let rejoined = command(&world, victim, &["rejoin"])?;
+    let rejoined = command(&test_cluster, victim, &["rejoin"])?;
     ensure!(rejoined.status.code() == Some(0), "{}", describe_output(&rejoined));
-    world.start_master(victim)?;
-    world.cluster.wait_for_voters(3).await?;
+    test_cluster.start_master(victim)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
     let newest = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(70_000);
-    world.cluster.wait(victim, "the newest value", "/v1/config", newest).await?;
+    test_cluster.cluster.wait(victim, "the newest value", "/v1/config", newest).await?;
     let view: JobView =
-        world.cluster.client(victim).get(&format!("/v1/jobs/{jid}"), "").await?.value;
+        test_cluster.cluster.client(victim).get(&format!("/v1/jobs/{jid}"), "").await?.value;
     ensure!(
-        view.returns.values().all(|found| found.value.to_string().contains("right")),
+        view.returns.values().all(|returned| returned.value.to_string().contains("right")),
         "{view:?}"
     );
     Ok(())
@@ -365,11 +386,11 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
 
 /// Runs `saltern-master ARGS…` with the configuration of a stopped master.
 fn command(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     args: &[&str],
 ) -> anyhow::Result<std::process::Output> {
-    let mut command = Command::new(&world.cluster.fleet.binaries().master);
-    command.args(args).arg("-c").arg(world.cluster.fleet.masters[master].config());
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().master);
+    command.args(args).arg("-c").arg(test_cluster.cluster.fleet.masters[master].config());
     Ok(command.output()?)
 }

@@ -11,8 +11,8 @@ use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use saltern_wire::session::{Call, CallResponse, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// The number of parts that the test requests at once: three times as many as a session's send
-/// queue holds.
+/// The number of file parts that the test requests at once: three times as many as the master's
+/// send queue for a minion holds.
 const READS: u64 = 48;
 
 /// Sends a file request on the session, without waiting for the reply.
@@ -42,21 +42,26 @@ async fn next_file_reply(session: &mut Session) -> anyhow::Result<FileResponse> 
     }
 }
 
+/// Checks that a minion can request many large parts of a file before it reads any reply, and still
+/// gets them all. The cluster has one master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() -> anyhow::Result<()>
 {
-    let world = RealCluster::start(1, 0).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    // Push a random file of 1 MiB to the file server. `$LAB` is the test's directory.
     shell.run(
         "mkdir $LAB/salt && head -c 1M /dev/urandom > $LAB/salt/file && \
          saltern files push $LAB/salt",
     )?;
 
     // Connect as a minion whose messages the test controls, and wait until it is admitted.
-    let mut session = open_rogue_session(&world, "reader").await?;
+    let mut session = open_rogue_session(&test_cluster, "reader").await?;
     shell.retry("saltern key accept reader")?;
     while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
 
+    // Ask for the current revision (commit) of the file tree. The 0 is the call's sequence number.
     send_file_call(&mut session, 0, FileRequest::Revisions).await?;
     let FileResponse::Revisions(revisions) = next_file_reply(&mut session).await? else {
         bail!("no revisions")
@@ -64,7 +69,8 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
 
     let revision = revisions.files.into_values().next().context("no environment")?;
 
-    // The pause gives a master that would read all parts at once the time to do so.
+    // Request all parts, and then pause without reading. The pause gives a master that would read
+    // all parts at once the time to do so.
     for sequence in 1..=READS {
         let objects = vec![ObjectName::Path("file".into())];
         let read = ObjectReadRequest { revision, objects, offset: 0, length: FETCH_PART_BYTES_MAX };

@@ -26,7 +26,8 @@ fn started_count(log: &Path) -> anyhow::Result<usize> {
     Ok(execution_log::read(log)?.len())
 }
 
-/// Polls `condition` until it returns true. Fails after `SETTLE`, naming `what` in the error.
+/// Polls `condition` until it returns true. Fails after [`SETTLE_TIMEOUT`], naming `what` in the
+/// error.
 async fn wait_until(
     what: &str,
     mut condition: impl AsyncFnMut() -> anyhow::Result<bool>,
@@ -47,18 +48,24 @@ fn batch_of(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
     view.summary.batch.context("it is a batch")
 }
 
+/// Checks that a batch lives in the cluster's replicated state: it survives the death of the CLI
+/// and the leader, can be paused and resumed, and never exceeds its size. `batch.held` counts the
+/// minions that still wait for their turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, MINIONS).await?;
-    let log = world.dir.path().join("marks");
+    let mut test_cluster = RealCluster::start(3, MINIONS).await?;
+    let log = test_cluster.dir.path().join("marks");
 
     // The file `limit` holds the number of minions that may finish; later ones wait. This keeps the
     // batch in progress at each step below, however fast the machine is.
-    let limit = world.dir.path().join("limit");
+    let limit = test_cluster.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
     allow(2 * BATCH_SIZE)?;
     let marks = log.display();
     let allowed = limit.display();
+
+    // In this script, a minion takes the number of logged starts as its place, and sleeps until the
+    // limit reaches that place. The leading 0 keeps the test valid while the file is empty.
     let wait = format!(
         "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; \
          do [ $place -gt 0$(cat {allowed}) ] || break; done"
@@ -66,45 +73,54 @@ async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::
 
     // Start the batch, then kill the CLI and the leader while it is in progress.
     let script = execution_log::record(&log, &wait);
-    let mut cli = Command::new(&world.cluster.fleet.binaries().cli)
+    let mut cli = Command::new(&test_cluster.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "cmd.run", &script])
-        .env("SALTERN_SERVER", world.cluster.fleet.server_list())
+        .env("SALTERN_SERVER", test_cluster.cluster.fleet.server_list())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    wait_until("some to have run it", async || Ok(started_count(&log)? >= 2 * BATCH_SIZE)).await?;
+    wait_until(
+        "some minions to start the job",
+        async || Ok(started_count(&log)? >= 2 * BATCH_SIZE),
+    )
+    .await?;
     cli.kill()?;
     cli.wait()?;
 
-    let leader = world.leader(0).await?;
-    let page = world.cluster.client(leader).get::<JobPage>("/v1/jobs", "active=true").await?.value;
+    let leader = test_cluster.leader(0).await?;
+    let page =
+        test_cluster.cluster.client(leader).get::<JobPage>("/v1/jobs", "active=true").await?.value;
     let jid: JobId = page.jobs.first().context("the job is open")?.jid;
-    world.kill_master(leader)?;
+    test_cluster.kill_master(leader)?;
     let begun = started_count(&log)?;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
-    ensure!(begun < MINIONS, "it was over before its leader died");
+    ensure!(begun < MINIONS, "the batch finished before the leader was killed");
 
     // The batch continues under the new leader, which also honours a pause.
-    let mut client = world.cluster.client_of(&survivors);
+    let mut client = test_cluster.cluster.client_of(&survivors);
     allow(begun + BATCH_SIZE)?;
-    wait_until("it to go on", async || Ok(started_count(&log)? >= begun + BATCH_SIZE)).await?;
-    let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
+    wait_until("the batch to continue", async || Ok(started_count(&log)? >= begun + BATCH_SIZE))
+        .await?;
+    let paused = test_cluster.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", describe_output(&paused));
 
     // Let the running minions finish. The paused batch must start no others.
     allow(MINIONS)?;
-    wait_until("those who have it to be through", async || {
+    wait_until("the running minions to finish", async || {
         batch_of(&jobs::look_up(&mut client, jid).await?)
             .map(|batch| batch.status.paused && batch.running == 0)
     })
     .await?;
     let view = jobs::look_up(&mut client, jid).await?;
     let batch = batch_of(&view)?;
-    ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+    ensure!(
+        batch.status.paused && batch.held > 0,
+        "the batch finished before the pause: {batch:?}"
+    );
 
     let begun = started_count(&log)?;
     ensure!(begun + batch.held as usize == MINIONS, "{begun} began, {batch:?}");
-    let resumed = world.saltern(&survivors, &["job", "resume", &jid.to_string()])?;
+    let resumed = test_cluster.saltern(&survivors, &["job", "resume", &jid.to_string()])?;
     ensure!(resumed.status.success(), "{}", describe_output(&resumed));
 
     // After the resume, each minion has run the job once, within the batch size.
@@ -118,14 +134,14 @@ async fn a_batch_completes_after_its_leader_and_its_cli_are_killed() -> anyhow::
 
     // With `--failhard`, one failure skips the minions that have not started, and each of them is
     // reported with that reason.
-    let failing = world.saltern(
+    let failing = test_cluster.saltern(
         &survivors,
         &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"],
     )?;
     ensure!(failing.status.code() == Some(1), "{}", describe_output(&failing));
 
     let document: serde_json::Value = serde_json::from_slice(&failing.stdout)?;
-    let missing = document["missing"].as_array().context("those who are missing")?;
+    let missing = document["missing"].as_array().context("the list of missing minions")?;
     ensure!(missing.len() >= MINIONS - 2 * BATCH_SIZE, "{document}");
     ensure!(missing.iter().all(|missing| missing["reason"] == "skipped: failhard"), "{document}");
     Ok(())

@@ -34,7 +34,11 @@ impl BatchFleet {
     /// Returns the minions' own statistics for a job: how many started it, when, and the most that
     /// ran it at the same time.
     async fn job_stats(&mut self, jid: JobId) -> anyhow::Result<RunStats> {
-        self.swarm.send_command(&format!("job {jid}")).await?.mark.context("it counts them")
+        self.swarm
+            .send_command(&format!("job {jid}"))
+            .await?
+            .mark
+            .context("the swarm has no statistics for the job")
     }
 
     /// Waits until at least `count` minions have started the job.
@@ -119,20 +123,20 @@ const NONE_KILLED: usize = usize::MAX - 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_on_300_minions_survive_killed_leaders_and_clis() -> anyhow::Result<()> {
-    let world = RealCluster::start_masters_only(RealClusterOptions {
+    let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         ..RealClusterOptions::default()
     })
     .await?;
-    let swarm = swarm::attach(&world, MINIONS, "").await?;
-    let mut fleet = BatchFleet { world, swarm };
+    let swarm = swarm::attach(&test_cluster, MINIONS, "").await?;
+    let mut fleet = BatchFleet { world: test_cluster, swarm };
 
     a_batch_keeps_its_size_and_completes(&mut fleet).await?;
     batch_wait_and_failhard_are_honoured(&mut fleet).await?;
     pause_resume_and_kill_survive_the_leader(&mut fleet).await?;
 
-    let figures = fleet.swarm.figures().await?;
-    ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
+    let swarm_stats = fleet.swarm.figures().await?;
+    ensure!(swarm_stats.doubled == 0, "{} jobs began twice on a minion", swarm_stats.doubled);
 
     fleet.swarm.quit().await?;
     Ok(())
@@ -182,6 +186,8 @@ async fn a_batch_keeps_its_size_and_completes(fleet: &mut BatchFleet) -> anyhow:
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success));
 
+    // `stats.count` is the number of starts, and `stats.most` the highest number of minions that
+    // ran the job at once.
     let stats = fleet.job_stats(jid).await?;
     println!(
         "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; \
@@ -218,15 +224,16 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
         view.missing
     );
 
-    // Three waits lie between the four rounds.
+    // Three waits lie between the four rounds. `stats.most` is the highest number of minions that
+    // ran the job at once.
     let stats = fleet.job_stats(jid).await?;
     let took = Duration::from_micros(stats.last_us - stats.first_us);
     println!(
-        "{SUBSET_SIZE} in fours of 15, resting {BATCH_WAIT:?} between them: {took:?}, {} at one time at most",
+        "{SUBSET_SIZE} in rounds of 15, {BATCH_WAIT:?} apart: {took:?}, {} at one time at most",
         stats.most
     );
     ensure!(stats.count == u64::from(SUBSET_SIZE) && stats.most <= 15, "{stats:?}");
-    ensure!(took >= 3 * BATCH_WAIT, "places did not rest: {took:?}");
+    ensure!(took >= 3 * BATCH_WAIT, "the batch wait was not honoured: {took:?}");
     fleet.restart_master(killed).await?;
 
     // With `failhard`, a failing job starts at most two rounds and skips all other minions.
@@ -248,6 +255,10 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
 
 /// Checks that an acknowledged pause, resume or kill of a batch stays in effect after the leader is
 /// killed.
+///
+/// `killed` is the master that is down, which the helpers avoid. `batch.held` counts the minions
+/// that wait for their turn. In the job's statistics, `count` is the number of starts and `most`
+/// the peak concurrency.
 async fn pause_resume_and_kill_survive_the_leader(fleet: &mut BatchFleet) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.4)]);
     job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false });
@@ -263,12 +274,15 @@ async fn pause_resume_and_kill_survive_the_leader(fleet: &mut BatchFleet) -> any
             batch.status.paused && batch.running == 0
         })
         .await?;
-    ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
+    ensure!(
+        batch.status.paused && batch.held > 0,
+        "the batch finished before the pause: {batch:?}"
+    );
 
     let begun = fleet.job_stats(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
     fleet.restart_master(killed).await?;
-    ensure!(fleet.job_stats(jid).await?.count == begun, "a minion's turn came in a pause");
+    ensure!(fleet.job_stats(jid).await?.count == begun, "a minion started during the pause");
 
     // Resume: under the new leader, more minions start.
     fleet.saltern(NONE_KILLED, &["job", "resume", &name])?;

@@ -22,14 +22,18 @@ const TEST: &str =
 /// machine, because it cannot open another one while packets are dropped.
 const PATIENT_MINIONS: &str = "ping_timeout_ms: 30000\nkeepalive_silence_ms_max: 30000\n";
 
+/// Checks that a batch of size 1 never runs on two minions at once, even if the first one hears the
+/// master but cannot answer. A slot is a minion's turn in the batch. The minion must claim it
+/// before it starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> anyhow::Result<()> {
+    // The packet filter needs a network namespace, so the test runs itself again inside one.
     if !namespace::is_inside() {
         return packet_filter::run_inside(TEST);
     }
 
     packet_filter::bring_up()?;
-    let wish = RealClusterOptions {
+    let options = RealClusterOptions {
         masters: 1,
         minions: 2,
         master_extra: SLOW_ELECTIONS.into(),
@@ -37,28 +41,29 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
         ..RealClusterOptions::default()
     };
 
-    let world = RealCluster::start_with(wish).await?;
-    let mut client = world.cluster.client(0);
+    let test_cluster = RealCluster::start_with(options).await?;
+    let mut client = test_cluster.cluster.client(0);
 
     // A first batch shows which minion gets the first slot.
-    let probe = world.dir.path().join("probe");
+    let probe = test_cluster.dir.path().join("probe");
     jobs::run(&mut client, &batch_of_one(&probe, "true"), SETTLE_TIMEOUT).await?;
     let order = execution_log::read(&probe)?;
     let [first, second] = &order[..] else {
         anyhow::bail!("expected two executions, found {order:?}")
     };
 
-    let cut_off = world.cluster.fleet.minions.iter().find(|minion| minion.id == first.minion);
+    let cut_off =
+        test_cluster.cluster.fleet.minions.iter().find(|minion| minion.id == first.minion);
     let cut_off =
         cut_off.and_then(|minion| minion.process.as_ref()).context("the first minion runs")?;
 
     // The command runs for as long as `hold` exists, so a first host that starts it is still
     // running when its slot expires.
-    let log = world.dir.path().join("executions");
-    let hold = world.dir.path().join("hold");
+    let log = test_cluster.dir.path().join("executions");
+    let hold = test_cluster.dir.path().join("hold");
     std::fs::write(&hold, "")?;
     let script = format!("while [ -e '{}' ]; do sleep 0.1; done", hold.display());
-    drop_outgoing_packets(cut_off.id(), world.cluster.fleet.ports().session)?;
+    drop_outgoing_packets(cut_off.id(), test_cluster.cluster.fleet.ports().session)?;
     let jid = jobs::submit(
         &mut client,
         &SubmitJobRequest { ttl_ms: Some(5_000), ..batch_of_one(&log, &script) },
@@ -95,9 +100,9 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     packet_filter::heal()?;
 
     eventually(async || {
-        let said = std::fs::read_to_string(cut_off.log())?;
+        let minion_log = std::fs::read_to_string(cut_off.log())?;
         ensure!(
-            said.contains("did not start a batched job"),
+            minion_log.contains("did not start a batched job"),
             "the first host's claim was not denied"
         );
         Ok(())

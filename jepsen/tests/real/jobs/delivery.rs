@@ -14,9 +14,9 @@ const JOBS: usize = 14;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_submitted_at_any_master_reaches_all_minions_and_reads_the_same_everywhere()
 -> anyhow::Result<()> {
-    let world = spread_over_all_masters().await?;
+    let test_cluster = spread_over_all_masters().await?;
     for submitted_at in 0..3 {
-        let mut client = world.cluster.client(submitted_at);
+        let mut client = test_cluster.cluster.client(submitted_at);
         let view =
             jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20))
                 .await?;
@@ -31,7 +31,7 @@ async fn a_job_submitted_at_any_master_reaches_all_minions_and_reads_the_same_ev
             view.returns.values().all(|returned| returned.value == serde_json::Value::Bool(true))
         );
         for read_at in 0..3 {
-            let mut client = world.cluster.client(read_at);
+            let mut client = test_cluster.cluster.client(read_at);
             let same = jobs::wait(&mut client, view.summary.jid, Duration::from_secs(20)).await?;
             assert_eq!(same, view, "job show at master {}", read_at + 1);
         }
@@ -48,14 +48,14 @@ async fn a_job_submitted_at_any_master_reaches_all_minions_and_reads_the_same_ev
 async fn spread_over_all_masters() -> anyhow::Result<RealCluster> {
     let mut attached = BTreeSet::new();
     for _ in 0..5 {
-        let world = RealCluster::start(3, MINIONS).await?;
+        let test_cluster = RealCluster::start(3, MINIONS).await?;
         attached.clear();
-        for minion in &world.cluster.fleet.minions {
-            attached.insert(world.master_of(0, &minion.id).await?);
+        for minion in &test_cluster.cluster.fleet.minions {
+            attached.insert(test_cluster.master_of(0, &minion.id).await?);
         }
 
         if attached.len() == 3 {
-            return Ok(world);
+            return Ok(test_cluster);
         }
     }
     anyhow::bail!("minions are attached to {attached:?} only")
@@ -72,16 +72,18 @@ enum Victim {
     MasterOfAMinion,
 }
 
+/// Kills one of three masters during a burst of jobs for eight minions, once for each role that a
+/// master can have. Each return must be recorded exactly once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 8).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 8).await?;
     for victim in [Victim::Leader, Victim::Follower, Victim::SubmitTarget, Victim::MasterOfAMinion]
     {
-        let leader = world.leader(0).await?;
+        let leader = test_cluster.leader(0).await?;
         let number = match victim {
             Victim::Leader => leader,
             Victim::Follower | Victim::SubmitTarget => (leader + 1) % 3,
-            Victim::MasterOfAMinion => world.master_of(0, "minion-1").await?,
+            Victim::MasterOfAMinion => test_cluster.master_of(0, "minion-1").await?,
         };
 
         let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
@@ -92,24 +94,24 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
         };
 
         // Submit a burst of jobs, and kill the victim halfway through.
-        let mut burst = world.burst(&format!("{victim:?}"), 0.2)?;
-        let mut client = world.cluster.client_of(&submit_to);
+        let mut burst = test_cluster.burst(&format!("{victim:?}"), 0.2)?;
+        let mut client = test_cluster.cluster.client_of(&submit_to);
         for job in 0..JOBS {
             if job == JOBS / 2 {
-                world.kill_master(number)?;
+                test_cluster.kill_master(number)?;
             }
             burst.submit(&mut client).await?;
             tokio::time::sleep(Duration::from_millis(40)).await;
         }
 
         // Every return is recorded exactly once, on the survivors and on the restarted victim.
-        let tally = world.settle(&burst, &survivors).await?;
+        let tally = test_cluster.settle(&burst, &survivors).await?;
         assert_exact(&tally, JOBS * 8, &format!("{victim:?} died"));
-        world.start_master(number)?;
-        world.cluster.wait_for_voters(3).await?;
-        let tally = world.settle(&burst, &[number]).await?;
+        test_cluster.start_master(number)?;
+        test_cluster.cluster.wait_for_voters(3).await?;
+        let tally = test_cluster.settle(&burst, &[number]).await?;
         assert_exact(&tally, JOBS * 8, &format!("the {victim:?} that died, started again"));
-        world.cluster.wait_for_connected(0, 8).await?;
+        test_cluster.cluster.wait_for_connected(0, 8).await?;
     }
 
     Ok(())
@@ -118,23 +120,23 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_all_masters_died_nothing_acknowledged_is_missing_and_the_jobs_complete()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 8).await?;
-    let mut burst = world.burst("power", 0.5)?;
-    let mut client = world.cluster.client_of(&[0, 1, 2]);
+    let mut test_cluster = RealCluster::start(3, 8).await?;
+    let mut burst = test_cluster.burst("power", 0.5)?;
+    let mut client = test_cluster.cluster.client_of(&[0, 1, 2]);
     for _ in 0..JOBS {
         burst.submit(&mut client).await?;
     }
 
     for number in 0..3 {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
     for number in 0..3 {
-        world.start_master(number)?;
+        test_cluster.start_master(number)?;
     }
 
-    world.cluster.wait_for_voters(3).await?;
-    let tally = world.settle(&burst, &[0, 1, 2]).await?;
+    test_cluster.cluster.wait_for_voters(3).await?;
+    let tally = test_cluster.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, JOBS * 8, "all masters died");
     Ok(())
 }

@@ -15,22 +15,22 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 /// key was deleted meanwhile. The master that accepted the jobs is dead by then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_minions_run_queued_jobs_once_and_skip_expired_ones() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 3).await?;
-    for minion in &mut world.cluster.fleet.minions {
+    let mut test_cluster = RealCluster::start(3, 3).await?;
+    for minion in &mut test_cluster.cluster.fleet.minions {
         minion.process.take().ok_or_else(|| anyhow::anyhow!("{} runs", minion.id))?.kill();
     }
 
     // Queue a long-lived job for all minions and a short-lived one for minion-2.
-    let marks = world.dir.path().join("marks");
+    let marks = test_cluster.dir.path().join("marks");
     let shell = format!("echo started >> {}", marks.display());
     let mut queued = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell.into()]);
     queued.ttl_ms = Some(DAY_MS);
     let mut short = jobs::job(TargetKind::Glob, "minion-2", "test.ping", &[]);
     short.ttl_ms = Some(1_500);
-    let mut client = world.cluster.client(0);
+    let mut client = test_cluster.cluster.client(0);
     let queued = jobs::submit(&mut client, &queued).await?.jid;
     let short = jobs::submit(&mut client, &short).await?.jid;
-    let deleted = world.saltern(&[0], &["key", "delete", "minion-3", "-y"])?;
+    let deleted = test_cluster.saltern(&[0], &["key", "delete", "minion-3", "-y"])?;
     assert!(deleted.status.success(), "{}", describe_output(&deleted));
 
     let view = jobs::wait(&mut client, short, SETTLE_TIMEOUT).await?;
@@ -40,11 +40,11 @@ async fn offline_minions_run_queued_jobs_once_and_skip_expired_ones() -> anyhow:
     );
 
     // Bring the minions back after killing the master that accepted the jobs.
-    world.kill_master(0)?;
-    let mut client = world.cluster.client_of(&[1, 2]);
+    test_cluster.kill_master(0)?;
+    let mut client = test_cluster.cluster.client_of(&[1, 2]);
     for number in 0..3 {
-        world.cluster.fleet.minions[number].process = None;
-        world.cluster.fleet.start_minion(number)?;
+        test_cluster.cluster.fleet.minions[number].process = None;
+        test_cluster.cluster.fleet.start_minion(number)?;
     }
 
     let view = jobs::wait(&mut client, queued, SETTLE_TIMEOUT).await?;
@@ -59,9 +59,9 @@ async fn offline_minions_run_queued_jobs_once_and_skip_expired_ones() -> anyhow:
     // The deleted minion has submitted its key again. Once accepted, it runs new jobs but none from
     // before its deletion.
     let pending = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Pending);
-    world.cluster.wait(1, "its key to be pending", "/v1/keys", pending).await?;
-    world.cluster.accept_all(1).await?;
-    world.cluster.wait_for_connected(1, 3).await?;
+    test_cluster.cluster.wait(1, "its key to be pending", "/v1/keys", pending).await?;
+    test_cluster.cluster.accept_all(1).await?;
+    test_cluster.cluster.wait_for_connected(1, 3).await?;
     let ping = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;
     assert_eq!(ping.returns.len(), 3, "{ping:?}");
 

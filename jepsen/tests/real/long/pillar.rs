@@ -47,6 +47,12 @@ vault token create -policy=pillar -field=token | saltern secret set vault/token"
 const PLAIN: &str = "host: {{ salt['cmd.run']('echo from-host') }}
 mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
 
+/// Checks that the pillar merges values from every kind of source (gpg, sops, commands, the mine,
+/// HTTP and Vault), and that a failing source stops a state run with an error that names it.
+///
+/// `$LAB` is the test's directory. `lab.push` writes files and pushes their tree. `check_output`
+/// takes a command, its expected exit code and texts that it must print. A command that begins with
+/// `!` is expected to fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> Result<()> {
     let mut lab = PillarLab::up(RealClusterOptions {
@@ -140,7 +146,8 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         &["newer"],
     )?;
 
-    // Oversized data and a crash of the renderer are reported as errors.
+    // Oversized data and a crash of the renderer are reported as errors. The first file repeats a
+    // string of 1 MB through YAML aliases. The second asks Jinja for an impossibly long string.
     lab.push("pillar", &[("plain.sls", "a: &a {{ 'x' * 1000000 }}\nb: [{{ '*a, ' * 17 }}]")])?;
     lab.check_output("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
     lab.push("pillar", &[("plain.sls", "a: {{ 'x'.ljust(2 ** 63 + 1) }}")])?;
@@ -170,11 +177,16 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     fails("rm www/Linux/minion-1", "ext_pillar 3", "status 404")?;
     fails("echo [] > inventory.json", "ext_pillar 2", "not a map")?;
     fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "it writes more than")?;
+
+    // A source that never finishes, because no process writes to the FIFO.
     lab.check_output(
         "cd $LAB; rm inventory.json; mkfifo inventory.json; ! salt minion-1 pillar.ls",
         0,
         &["ext_pillar 2"],
     )?;
+
+    // Corrupt the encrypted files: rename a key of the sops file, and delete a line of the gpg
+    // message.
     fails(
         "sed -i s/^encrypted:/forged:/ pillar/sops.sls; saltern files push --pillar pillar",
         "sops.sls:1",
@@ -191,6 +203,11 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
 /// A number of minions that exceeds the number of pillar workers on a master.
 const MANY_MINIONS: usize = 10;
 
+/// Checks that external pillar sources run concurrently for different minions, that a repeated
+/// request is rendered only once, and that errors and endless templates are contained.
+///
+/// The source is the shell script `source` in the test's directory `$LAB`, and `$id` is the
+/// minion's id. A command that begins with `!` is expected to fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering() -> Result<()> {
     let mut lab = PillarLab::up(RealClusterOptions {
@@ -285,6 +302,12 @@ large:
 const WAITING_SLS: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: cmd.run
 $LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
 
+/// Checks that secrets in the cluster's encrypted store still reach the pillar after a key
+/// rotation, the removal of a master, a recovery and a restore. A state run must keep the pillar
+/// with which it began.
+///
+/// The state `run` creates `$LAB/waits`, waits for `$LAB/go`, and writes both secrets and the size
+/// of a large pillar value to `$LAB/out`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar()
 -> Result<()> {
@@ -321,6 +344,8 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     configure(&mut lab, minion_master, "pillar_merge_lists: true\n").await?;
     lab.world.cluster.fleet.start_minion(0)?;
     lab.retry("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
+
+    // `configure` restarted that master with a changed pillar setting, which `doctor` must report.
     lab.retry("saltern doctor --no-local | grep 'its settings differ'")?;
 
     // New runs get the new value, also after a master is removed.
@@ -372,9 +397,9 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     // A practice restore has no root key, so it cannot decrypt the secrets.
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
-    let stolen =
+    let practice_restore =
         master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
-    ensure!(stolen.status.success(), "{}", describe_output(&stolen));
+    ensure!(practice_restore.status.success(), "{}", describe_output(&practice_restore));
     start_and_wait(&mut lab, 0).await?;
 
     lab.check_output(

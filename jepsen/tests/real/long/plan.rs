@@ -1,5 +1,6 @@
-//! A plan is applied with the pillar and the file revision that it was made with, for as long as
-//! those are usable. The tests cover requisites, managed directories and edits of files.
+//! A plan (a saved dry run, made by `saltern plan`) is applied with the pillar and the file
+//! revision that it was made with, for as long as those are usable. The tests cover requisites,
+//! managed directories and edits of files.
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::RealCluster;
@@ -26,10 +27,15 @@ saltern files push salt && saltern files push salt --env dev && saltern files pu
 saltern files push pillar --pillar --env dev
 "#;
 
+/// Checks that a plan, a stored dry run that is applied later, uses the pillar and the file
+/// revision from the time of planning.
+///
+/// The states in `TREES` write to files in `host/`. `$LAB` is the test's directory, and the numbers
+/// passed to `expect_output` are exit codes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
     let expect_output = |line: &str, code, parts: &[&str]| {
         shell.check_output(&format!("set -e; cd $LAB; {line}"), code, parts)
     };
@@ -56,6 +62,8 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     let apply = plan(&[])?;
     run("sed -i s/80/81/ pillar/app.sls; saltern files push pillar --pillar")?;
     push_21_revisions("dev")?;
+
+    // A directory in place of the minion's temporary file keeps it from recording the plan.
     run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.new")?;
     expect_output(&apply, 1, &["this minion cannot record the plan"])?;
     run("test ! -e host/log; rmdir minion-1/data/states.applied.new")?;
@@ -90,8 +98,8 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
     shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
 
@@ -106,11 +114,11 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         ("slow".into(), "log", "began"),
         ("slow".into(), "minion-1/log", "those of an earlier start still run, or have just run"),
     ] {
-        let minion = &mut world.cluster.fleet.minions[0];
+        let minion = &mut test_cluster.cluster.fleet.minions[0];
         minion.process.take().expect("it runs").kill();
         minion.environment.insert("SALTERN_MINION_STARTUP_STATES".into(), "sls".into());
         minion.environment.insert("SALTERN_MINION_SLS_LIST".into(), names);
-        world.cluster.fleet.start_minion(0)?;
+        test_cluster.cluster.fleet.start_minion(0)?;
         shell.retry(&format!("grep '{expected}' $LAB/{file}"))?;
     }
 
@@ -120,12 +128,14 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_offline_minion_gets_every_deployment_that_differs_in_arguments() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
     shell.run(r#"cd $LAB; mkdir salt; echo "echo {{ pillar.user }} >> $LAB/log: cmd.run" > salt/offboard.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
-    world.cluster.fleet.minions[0].process.take().expect("it runs").kill();
+    test_cluster.cluster.fleet.minions[0].process.take().expect("it runs").kill();
 
+    // Queue two deployments for the offline minion. Each command exits with 3, because the minion
+    // has not returned.
     for user in ["alice", "bob"] {
         shell.check_output(
             &format!("saltern deploy -t 1 '*' offboard 'pillar={{user: {user}}}'"),
@@ -134,7 +144,7 @@ async fn an_offline_minion_gets_every_deployment_that_differs_in_arguments() -> 
         )?;
     }
 
-    world.cluster.fleet.start_minion(0)?;
+    test_cluster.cluster.fleet.start_minion(0)?;
     shell.retry("grep bob $LAB/log")?;
     assert_eq!(shell.run("xargs < $LAB/log")?, "alice bob");
     Ok(())

@@ -18,67 +18,76 @@ use std::fs;
 /// The size in bytes of a git pack that is transferred in many parts.
 const LARGE_BYTES: usize = 12 << 20;
 
+/// Replaces all three masters, one at a time. A new master may become a voter only once it has
+/// fetched every revision, that is, every pushed version of the state files.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 0).await?;
-    let mut revisions = vec![push(&world, 0, "of the first masters")?];
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    let mut revisions = vec![push(&test_cluster, 0, "of the first masters")?];
     for old in 0..3 {
         let other = (old + 1) % 3;
         let name = format!("master-{}", old + 1);
 
         // Remove the master and wipe its disk, then push a revision without it.
         eventually(async || {
-            let removed = world.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
+            let removed = test_cluster.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
             ensure!(removed.status.success(), "{}", describe_output(&removed));
             Ok(())
         })
         .await?;
-        world.kill_master(old)?;
-        fs::remove_dir_all(world.cluster.fleet.masters[old].data())?;
-        revisions.push(push(&world, other, &format!("without {name}"))?);
+        test_cluster.kill_master(old)?;
+        fs::remove_dir_all(test_cluster.cluster.fleet.masters[old].data())?;
+        revisions.push(push(&test_cluster, other, &format!("without {name}"))?);
 
         // Join it as a new master. A regular file in place of its repositories keeps it from
         // fetching revisions.
-        let token = String::from_utf8(world.saltern(&[other], &["cluster", "join-token"])?.stdout)?;
-        world.cluster.fleet.join(old, token.trim())?;
-        fs::write(repositories_dir(&world, old), "")?;
-        world.start_master(old)?;
+        let token =
+            String::from_utf8(test_cluster.saltern(&[other], &["cluster", "join-token"])?.stdout)?;
+        test_cluster.cluster.fleet.join(old, token.trim())?;
+        fs::write(repositories_dir(&test_cluster, old), "")?;
+        test_cluster.start_master(old)?;
 
         // The leader marks a learner as active only after deciding not to promote it, so this
         // status proves that the promotion was withheld.
-        wait_for_cli_output(&world, other, "cluster status -o table", "learner, lags in files")
-            .await?;
-        unblock_repositories(&world, old)?;
-        world.cluster.wait_for_voters(3).await?;
+        wait_for_cli_output(
+            &test_cluster,
+            other,
+            "cluster status -o table",
+            "learner, lags in files",
+        )
+        .await?;
+        unblock_repositories(&test_cluster, old)?;
+        test_cluster.cluster.wait_for_voters(3).await?;
         ensure!(
-            revisions.iter().all(|revision| has_revision(&world, old, revision)),
-            "{name} votes without them"
+            revisions.iter().all(|revision| has_revision(&test_cluster, old, revision)),
+            "{name} votes although it lacks revisions"
         );
     }
 
     // All masters now have new ids.
     let status =
-        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
     Ok(())
 }
 
+/// Checks that a master continues an interrupted download of a Git pack instead of starting again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
-    let world = RealCluster::start(2, 0).await?;
-    let revision = push(&world, 0, &incompressible_text(LARGE_BYTES))?;
-    let fetched = async || files_metric(&world, 1, "fetched_bytes_total").await;
-    let size = fetched().await?;
-    let sender = world.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
+    let test_cluster = RealCluster::start(2, 0).await?;
+    let revision = push(&test_cluster, 0, &incompressible_text(LARGE_BYTES))?;
+    let fetched_bytes = async || files_metric(&test_cluster, 1, "fetched_bytes_total").await;
+    let pack_size = fetched_bytes().await?;
+    let sender = test_cluster.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
 
     // Delete the second master's repositories, so that it has to fetch the pack again.
-    block_repositories(&world, 1)?;
-    unblock_repositories(&world, 1)?;
+    block_repositories(&test_cluster, 1)?;
+    unblock_repositories(&test_cluster, 1)?;
 
     // Let the sender run only in short slices, so that the transfer cannot finish between two
     // polls. The sender stays frozen once the first bytes have arrived.
     let fetch_started = async {
-        while sender.freeze_and_wait(SETTLE_TIMEOUT).await && fetched().await? == size {
+        while sender.freeze_and_wait(SETTLE_TIMEOUT).await && fetched_bytes().await? == pack_size {
             sender.thaw();
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -91,18 +100,24 @@ async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
 
     // Wait until the fetch fails, then let it resume. Almost no byte may be sent twice.
     eventually(async || {
-        let log = fs::read_to_string(world.cluster.fleet.masters[1].dir.join("log"))?;
+        let log = fs::read_to_string(test_cluster.cluster.fleet.masters[1].dir.join("log"))?;
         ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
         Ok(())
     })
     .await?;
     sender.thaw();
-    wait_until_replicated(&world, &revision).await?;
-    let refetched = fetched().await? - size;
-    ensure!(refetched.abs_diff(size) < 4096, "{refetched} bytes came for a pack of {size}");
+    wait_until_replicated(&test_cluster, &revision).await?;
+    let refetched = fetched_bytes().await? - pack_size;
+    ensure!(
+        refetched.abs_diff(pack_size) < 4096,
+        "{refetched} bytes came for a pack of {pack_size}"
+    );
     Ok(())
 }
 
+/// Damages and then deletes the only copy of a revision (a pushed version of the state files).
+/// Checks that the master keeps the damaged copy, that backups go on, and that pushing again
+/// repairs the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Result<()> {
     let backups = tempfile::tempdir()?;
@@ -110,106 +125,117 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
         "backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 1\n",
         backups.path().display()
     );
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 1,
         minions: 0,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
     let in_backups =
         |line: &str| shell.retry(&format!("cd {} && {line}", backups.path().display()));
 
     // Corrupt the only copy of a revision, after a scheduled backup has included it.
-    let revision = push(&world, 0, "the only copy")?;
+    let revision = push(&test_cluster, 0, "the only copy")?;
     in_backups("grep -l files.pack *.archive")?;
-    world.kill_master(0)?;
-    corrupt_packs(pack_files(&world, 0)?)?;
-    world.start_master(0)?;
-    wait_for_cli_output(&world, 0, "doctor", "move it away and push again").await?;
+    test_cluster.kill_master(0)?;
+    corrupt_packs(pack_files(&test_cluster, 0)?)?;
+    test_cluster.start_master(0)?;
+    wait_for_cli_output(&test_cluster, 0, "doctor", "move it away and push again").await?;
 
-    let archive = world.dir.path().join("archive");
+    let archive = test_cluster.dir.path().join("archive");
     wait_for_cli_output(
-        &world,
+        &test_cluster,
         0,
         &format!("snapshot save {}.corrupt", archive.display()),
         "Saved without the files",
     )
     .await?;
-    wait_for_cli_output(&world, 0, "cluster status", "written without the files of an environment")
-        .await?;
+    wait_for_cli_output(
+        &test_cluster,
+        0,
+        "cluster status",
+        "written without the files of an environment",
+    )
+    .await?;
 
-    // Backups without the files replace each other, but the last backup with the files is retained.
+    // Backups without the files (`*-lacks-1.archive`) replace each other, but the last backup with
+    // the files (`files.pack`) is retained. Changing a setting gives the next backup something new
+    // to save.
     let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
     in_backups(&format!("saltern config set file_recv_bytes_max $RANDOM && test ! -e {lacking}"))?;
     in_backups("grep -l files.pack *.archive")?;
-    ensure!(!pack_files(&world, 0)?.is_empty(), "the master threw it away");
+    ensure!(!pack_files(&test_cluster, 0)?.is_empty(), "the master deleted the corrupt copy");
 
     // Now lose the repositories altogether.
-    fs::remove_dir_all(repositories_dir(&world, 0))?;
-    wait_for_cli_output(&world, 0, "doctor", "no master that answers has").await?;
+    fs::remove_dir_all(repositories_dir(&test_cluster, 0))?;
+    wait_for_cli_output(&test_cluster, 0, "doctor", "no master that answers has").await?;
 
     // Keys and jobs are still backed up.
-    let partial = save_backup(&world, &[0], &archive)
+    let partial = save_backup(&test_cluster, &[0], &archive)
         .err()
-        .context("a backup without its files passes for a whole one")?;
+        .context("a backup without its files was reported as complete")?;
     ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
 
     // Pushing the same content again brings back the same commit.
-    ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
-    wait_for_cli_output(&world, 0, "doctor", "has every revision").await?;
+    ensure!(push(&test_cluster, 0, &revision.text)?.commit == revision.commit);
+    wait_for_cli_output(&test_cluster, 0, "doctor", "has every revision").await?;
 
     // Restoring the partial backup tells the operator to push again.
-    world.kill_master(0)?;
-    fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
-    let restored = restore_backup(&world, 0, &archive)?;
+    test_cluster.kill_master(0)?;
+    fs::remove_dir_all(test_cluster.cluster.fleet.masters[0].data())?;
+    let restored = restore_backup(&test_cluster, 0, &archive)?;
     ensure!(restored.contains("and all earlier ones: push again"), "{restored}");
     Ok(())
 }
 
+/// Checks that `cluster remove` protects a master that may hold the only copy of a revision (a
+/// pushed version of the state files).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() -> anyhow::Result<()>
 {
-    let mut world = RealCluster::start(3, 0).await?;
-    wait_until_replicated(&world, &push(&world, 0, "on all")?).await?;
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    wait_until_replicated(&test_cluster, &push(&test_cluster, 0, "on all")?).await?;
 
-    // Leave the only copy of the revision on master-1, which is then killed.
-    block_repositories(&world, 1)?;
-    block_repositories(&world, 2)?;
-    world.kill_master(0)?;
-    unblock_repositories(&world, 1)?;
-    unblock_repositories(&world, 2)?;
+    // Leave the only copy of the revision on master-1 (index 0), which is then killed. Blocking a
+    // master's repositories deletes them and keeps it from fetching.
+    block_repositories(&test_cluster, 1)?;
+    block_repositories(&test_cluster, 2)?;
+    test_cluster.kill_master(0)?;
+    unblock_repositories(&test_cluster, 1)?;
+    unblock_repositories(&test_cluster, 2)?;
     let remove = "cluster remove master-1 --yes";
     wait_for_cli_output(
-        &world,
+        &test_cluster,
         1,
         remove,
         "may have the last copy of the current revision of files/base",
     )
     .await?;
-    ensure!(files_metric(&world, 1, "revisions_missing").await? == 1);
+    ensure!(files_metric(&test_cluster, 1, "revisions_missing").await? == 1);
 
     // A new push replaces the current revision. The lost earlier one raises no alarm, but removing
     // master-1 still warns about it.
-    push(&world, 1, "other files")?;
-    wait_for_cli_output(&world, 1, "doctor", "has every revision").await?;
+    push(&test_cluster, 1, "other files")?;
+    wait_for_cli_output(&test_cluster, 1, "doctor", "has every revision").await?;
 
     eventually(async || {
         ensure!(
-            files_metric(&world, 1, "revisions_missing").await? == 0,
-            "an earlier revision that is lost alarms"
+            files_metric(&test_cluster, 1, "revisions_missing").await? == 0,
+            "a lost earlier revision still counts as missing"
         );
         Ok(())
     })
     .await?;
-    wait_for_cli_output(&world, 1, remove, "may have the last copy of 1 earlier revisions").await
+    wait_for_cli_output(&test_cluster, 1, remove, "may have the last copy of 1 earlier revisions")
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_does_not_wait_for_a_master_that_fails_slowly() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(2, 0).await?;
-    let path = Shell::of(&world)?.run(
+    let mut test_cluster = RealCluster::start(2, 0).await?;
+    let path = Shell::of(&test_cluster)?.run(
         r#"mkdir $LAB/slow && cd $LAB/slow && cat > git <<END && chmod +x git && echo $PWD:$PATH
 #!/bin/sh
 case "\$*" in *'index-pack --stdin'*) sleep 1.2; echo 'fatal: a tired disk' >&2; exit 128;; esac
@@ -217,13 +243,14 @@ exec $(command -v git) "\$@"
 END"#,
     )?;
 
-    world.kill_master(1)?;
-    world.cluster.fleet.masters[1].environment.insert("PATH".into(), path);
-    world.start_master(1)?;
-    world.cluster.wait_for_serving(1, SETTLE_TIMEOUT).await?;
+    // Restart the second master with a `git` wrapper that fails slowly whenever it receives a pack.
+    test_cluster.kill_master(1)?;
+    test_cluster.cluster.fleet.masters[1].environment.insert("PATH".into(), path);
+    test_cluster.start_master(1)?;
+    test_cluster.cluster.wait_for_serving(1, SETTLE_TIMEOUT).await?;
 
     eventually(async || {
-        let refusal = describe_output(&try_push(&world, 0, "doomed")?);
+        let refusal = describe_output(&try_push(&test_cluster, 0, "doomed")?);
         ensure!(refusal.contains("master-2: fetching from master-1 failed"), "{refusal}");
         Ok(())
     })

@@ -36,8 +36,8 @@ struct VisibleState {
 impl VisibleState {
     /// Reads all keys, all jobs and the mine values named `fact` from the master with index
     /// `master`.
-    async fn read_from(world: &RealCluster, master: usize) -> anyhow::Result<Self> {
-        let mut client = world.cluster.client(master);
+    async fn read_from(test_cluster: &RealCluster, master: usize) -> anyhow::Result<Self> {
+        let mut client = test_cluster.cluster.client(master);
         let keys = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
         let mut visible = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
         for key in keys {
@@ -93,16 +93,21 @@ fn returns_of(view: &JobView) -> Value {
     serde_json::json!({ "function": view.summary.function, "returns": all })
 }
 
+/// Takes a backup during writes, restores it into a new cluster, and checks that the cluster has
+/// exactly the writes from before the backup.
+///
+/// `revision` is the backup's log index. Each write was committed at an index above `write.after`
+/// and at most `write.upto`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_follow()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 2,
         ..RealClusterOptions::default()
     })
     .await?;
-    let mut client = world.cluster.client(0);
+    let mut client = test_cluster.cluster.client(0);
 
     // Put a value into the mine, so that the backup has one.
     let send = {
@@ -121,8 +126,8 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     jobs::run(&mut client, &send, SETTLE_TIMEOUT).await?;
 
     // Leave a job open that its minion has not received. It must not run after the restore.
-    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let mark = world.dir.path().join("mark");
+    test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+    let mark = test_cluster.dir.path().join("mark");
     let open = jobs::submit(
         &mut client,
         &shell_job("minion-2", &format!("echo ran >> {}", mark.display()), 600_000),
@@ -130,72 +135,79 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     .await?;
 
     // Take the backup while settings and jobs are being written through all masters.
-    let writer = WriteLoad::start(&world, &[0, 1, 2]);
+    let writer = WriteLoad::start(&test_cluster, &[0, 1, 2]);
     writer.wait_for(20).await?;
-    let archive = world.dir.path().join("backup.archive");
-    let revision = save_backup(&world, &[1], &archive)?;
+    let archive = test_cluster.dir.path().join("backup.archive");
+    let revision = save_backup(&test_cluster, &[1], &archive)?;
     writer.wait_for(20).await?;
     let acknowledged = writer.stop().await?;
     ensure!(
         acknowledged.settings.iter().any(|write| write.after >= revision),
-        "the load went on after the backup"
+        "no write came after the backup"
     );
-    ensure!(acknowledged.jobs.iter().any(|write| write.upto <= revision), "and was there before");
-    let before = VisibleState::read_from(&world, 0).await?;
+    ensure!(
+        acknowledged.jobs.iter().any(|write| write.upto <= revision),
+        "no job came before the backup"
+    );
+    let before = VisibleState::read_from(&test_cluster, 0).await?;
 
     // Build a new cluster on empty data directories: restore the first master and join the others.
     for number in 0..3 {
-        world.kill_master(number)?;
-        let data = world.cluster.fleet.masters[number].data();
+        test_cluster.kill_master(number)?;
+        let data = test_cluster.cluster.fleet.masters[number].data();
         std::fs::rename(&data, data.with_file_name("former"))?;
     }
 
-    let restored = restore_backup(&world, 0, &archive)?;
+    let restored = restore_backup(&test_cluster, 0, &archive)?;
     ensure!(!restored.contains("cancelled       0 jobs"), "{restored}");
-    world.start_master(0)?;
-    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
-    let token = world.cluster.join_token(2).await?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    let token = test_cluster.cluster.join_token(2).await?;
     for number in 1..3 {
-        world.cluster.fleet.join(number, &token)?;
-        world.start_master(number)?;
+        test_cluster.cluster.fleet.join(number, &token)?;
+        test_cluster.start_master(number)?;
     }
 
-    world.cluster.wait_for_voters(3).await?;
+    test_cluster.cluster.wait_for_voters(3).await?;
     for number in 0..3 {
-        check_restored(&world, number, &acknowledged, revision, &before, open.jid).await?;
+        check_restored(&test_cluster, number, &acknowledged, revision, &before, open.jid).await?;
     }
 
     // The minions reconnect by themselves, and the open job does not run.
-    world.cluster.fleet.start_minion(1)?;
+    test_cluster.cluster.fleet.start_minion(1)?;
     for number in 0..3 {
-        world.cluster.wait_for_connected(number, 2).await?;
+        test_cluster.cluster.wait_for_connected(number, 2).await?;
     }
 
-    let view =
-        jobs::run(&mut world.cluster.client(2), &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT)
-            .await?;
+    let view = jobs::run(
+        &mut test_cluster.cluster.client(2),
+        &jobs::for_all("test.ping", &[]),
+        SETTLE_TIMEOUT,
+    )
+    .await?;
     ensure!(view.returns.len() == 2, "{view:?}");
     ensure!(!mark.exists(), "a job that was open when the backup was taken ran again");
 
-    check_former_masters_are_refused(&mut world, 2).await?;
-    ensure!(!mark.exists(), "the former masters made it run");
+    check_former_masters_are_refused(&mut test_cluster, 2).await?;
+    ensure!(!mark.exists(), "the former masters ran the cancelled job");
     Ok(())
 }
 
 /// Checks that the restored master with index `master` has every write that was acknowledged up to
 /// log index `revision`, and no later write.
 ///
-/// `before` is the state of the former cluster after the load ended. `open` is a job that was open
-/// in the backup and must now be cancelled.
+/// Each write was committed at an index above `write.after` and at most `write.upto`. `before` is
+/// the state of the former cluster after the load ended. `open` is a job that was open in the
+/// backup and must now be cancelled.
 async fn check_restored(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     acknowledged: &AcknowledgedWrites,
     revision: u64,
     before: &VisibleState,
     open: JobId,
 ) -> anyhow::Result<()> {
-    let mut client = world.cluster.client(master);
+    let mut client = test_cluster.cluster.client(master);
 
     // The load wrote increasing values, so the restored value shows which writes are included.
     let settings = client.get::<Value>("/v1/config", "").await?.value;
@@ -212,7 +224,7 @@ async fn check_restored(
     }
 
     // Keys and mine are unchanged, and exactly the jobs from before the backup exist.
-    let after = VisibleState::read_from(world, master).await?;
+    let after = VisibleState::read_from(test_cluster, master).await?;
     ensure!(after.keys == before.keys && after.mine == before.mine, "{after:?} is not {before:?}");
     for write in &acknowledged.jobs {
         let restored = after.jobs.contains_key(&write.value);
@@ -239,6 +251,8 @@ async fn check_restored(
     ensure!(states == [Progress::Cancelled], "{cancelled:?}");
 
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+
+    // The master list's version begins with the cluster's generation, which the restore has raised.
     ensure!(status.master_list.0 == 1001 && status.jobs_open == 0, "{status:?}");
     Ok(())
 }
@@ -249,6 +263,8 @@ fn ensure_not_created(data: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks scheduled backups, and that a restore writes nothing unless the archive, the root key and
+/// the target directory are all in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() -> anyhow::Result<()>
 {
@@ -256,17 +272,19 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     let backups = dir.path().join("scheduled");
     let master_extra =
         format!("backup_dir: {}\nbackup_every_seconds: 1\nbackup_keep: 2\n", backups.display());
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
     let archive = dir.path().join("archive");
-    let revision = save_backup(&world, &[0], &archive)?;
+    let revision = save_backup(&test_cluster, &[0], &archive)?;
     ensure!(revision > 0);
 
-    let again = world.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
+    // An existing archive is not overwritten: exit code 64 (usage error).
+    let again =
+        test_cluster.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
     ensure!(
         again.status.code() == Some(64),
         "an archive is not overwritten: {}",
@@ -274,7 +292,7 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     );
 
     // Of the scheduled backups the newest two are retained, and the status shows their age.
-    let writer = WriteLoad::settings_only(&world, &[0]);
+    let writer = WriteLoad::settings_only(&test_cluster, &[0]);
 
     let rotated = |status: &ClusterStatus| {
         status.backup.as_ref().is_some_and(|backup| {
@@ -285,26 +303,30 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
         })
     };
 
-    let status =
-        world.cluster.wait(0, "two scheduled backups", "/v1/cluster/status", rotated).await?;
+    let status = test_cluster
+        .cluster
+        .wait(0, "two scheduled backups", "/v1/cluster/status", rotated)
+        .await?;
     writer.stop().await?;
     let newest =
         backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
-    let verified = world.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
+    let verified =
+        test_cluster.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
 
     // The schedule may have deleted the file by now. If the file still exists it must be intact,
     // because a backup gets its final name only when it is complete.
     let verified = verified?;
     ensure!(verified.status.success() || !newest.exists(), "{}", describe_output(&verified));
 
-    world.kill_master(0)?;
-    let data = world.cluster.fleet.masters[0].data();
+    test_cluster.kill_master(0)?;
+    let data = test_cluster.cluster.fleet.masters[0].data();
     std::fs::rename(&data, data.with_file_name("former"))?;
 
     let intact = std::fs::read(&archive)?;
     let damaged_file = dir.path().join("bent");
 
-    // Both `verify` and `restore` must refuse every kind of damaged archive.
+    // Both `verify` and `restore` must refuse every kind of damaged archive, with exit code 65
+    // (corrupt data).
     let mut damaged_archives: Vec<(String, Vec<u8>)> =
         vec![("another file".into(), b"hello".repeat(99))];
     for thousandths in [1, 999] {
@@ -315,13 +337,13 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
         damaged_archives.push((format!("cut at byte {at}"), intact[..at].to_vec()));
     }
 
-    damaged_archives.push(("something behind it".into(), [intact.as_slice(), b"x"].concat()));
+    damaged_archives.push(("trailing bytes".into(), [intact.as_slice(), b"x"].concat()));
     for (what, bytes) in damaged_archives {
         std::fs::write(&damaged_file, bytes)?;
-        let verified =
-            world.saltern(&[0], &["snapshot", "verify", &damaged_file.display().to_string()])?;
+        let verified = test_cluster
+            .saltern(&[0], &["snapshot", "verify", &damaged_file.display().to_string()])?;
         ensure!(verified.status.code() == Some(65), "{what}: {}", describe_output(&verified));
-        let output = backup_steps::try_restore(&world, 0, &damaged_file, None, None)?;
+        let output = backup_steps::try_restore(&test_cluster, 0, &damaged_file, None, None)?;
         ensure!(output.status.code() == Some(65), "{what}: {}", describe_output(&output));
         ensure!(
             describe_output(&output).contains("nothing was written"),
@@ -331,18 +353,18 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
         ensure_not_created(&data)?;
     }
 
-    // A root key that cannot be decrypted is refused, too.
-    let text = std::fs::read_to_string(&world.cluster.fleet.root_key_arguments()[1])?;
+    // A root key file that cannot be decrypted is refused with exit code 77 (permission denied).
+    let text = std::fs::read_to_string(&test_cluster.cluster.fleet.root_key_arguments()[1])?;
     std::fs::write(&damaged_file, text.replace("\"salt\":\"", "\"salt\":\"00"))?;
-    let output = backup_steps::try_restore(&world, 0, &archive, Some(&damaged_file), None)?;
+    let output = backup_steps::try_restore(&test_cluster, 0, &archive, Some(&damaged_file), None)?;
     ensure!(output.status.code() == Some(77), "{}", describe_output(&output));
     ensure_not_created(&data)?;
 
-    // A restore refuses a directory that is not empty, unless the marker file `restoring` shows
-    // that an interrupted restore left the files there.
+    // A restore refuses a directory that is not empty with exit code 78 (configuration error),
+    // unless the marker file `restoring` shows that an interrupted restore left the files there.
     std::fs::create_dir_all(data.join("state").join("state-1"))?;
     std::fs::write(data.join("state").join("CURRENT"), "torn")?;
-    let output = backup_steps::try_restore(&world, 0, &archive, None, None)?;
+    let output = backup_steps::try_restore(&test_cluster, 0, &archive, None, None)?;
     ensure!(
         output.status.code() == Some(78) && describe_output(&output).contains("not empty"),
         "{}",
@@ -351,29 +373,37 @@ async fn an_invalid_or_truncated_backup_is_refused_before_anything_is_written() 
     std::fs::write(data.join("restoring"), "interrupted")?;
 
     // A restore that crashes at any of these points leaves no usable data directory.
-    for spec in [
+    // `point=abort@n` aborts the process the nth time that it reaches the point.
+    for crash_point in [
         "log.sync.before=abort@1",
         "log.sync.after=abort@2",
         "log.sync.after=abort@3",
         "mark.write.after=abort@1",
     ] {
-        let died = backup_steps::try_restore(&world, 0, &archive, None, Some(spec))?;
-        ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", describe_output(&died));
-        ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");
+        let died = backup_steps::try_restore(&test_cluster, 0, &archive, None, Some(crash_point))?;
+        ensure!(
+            died.status.code().is_none(),
+            "{crash_point}: it did not die: {}",
+            describe_output(&died)
+        );
+        ensure!(
+            !data.join("master.json").exists(),
+            "{crash_point}: it counts as a master's directory"
+        );
     }
 
     // A complete restore then succeeds, and cannot be repeated over its own result.
-    restore_backup(&world, 0, &archive)?;
-    let again = backup_steps::try_restore(&world, 0, &archive, None, None)?;
+    restore_backup(&test_cluster, 0, &archive)?;
+    let again = backup_steps::try_restore(&test_cluster, 0, &archive, None, None)?;
     ensure!(
         again.status.code() == Some(78),
         "over a master's directory: {}",
         describe_output(&again)
     );
 
-    let checked = master_command(&world, 0, &["check"])?;
+    let checked = master_command(&test_cluster, 0, &["check"])?;
     ensure!(checked.status.success(), "{}", describe_output(&checked));
-    world.start_master(0)?;
-    world.cluster.wait_for_serving(0, Duration::from_secs(60)).await?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_serving(0, Duration::from_secs(60)).await?;
     Ok(())
 }

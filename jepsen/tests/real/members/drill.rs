@@ -27,17 +27,19 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum duration of a fault in a shortened drill, in milliseconds.
+/// The maximum duration of a fault, in milliseconds, in the shortened drills (scripted fault
+/// exercises) that these tests run.
 const FAULT_MS: u64 = 2_500;
 
-/// The limit for all timing objectives of a shortened drill, in milliseconds. It is generous,
-/// because the machine is busy and these tests do not measure speed.
+/// The limit for all timing objectives of a drill (a scripted fault exercise) in these tests, in
+/// milliseconds. It is generous, because the machine is busy and these tests do not measure speed.
 const GAP_MS: u64 = 120_000;
 
 /// The timeout for each wait in these tests.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The name of every shipped scenario, with a note on what its shortened form leaves out.
+/// The name of every drill (scripted fault exercise) that ships with Saltern, with a note on how
+/// these tests shorten it.
 ///
 /// Faults, targets, order, probes and checks are as shipped. The cluster must be healthy for 1 s
 /// instead of 5 s before and after the faults, and the timing objectives are relaxed.
@@ -61,11 +63,12 @@ const SHORTENED_DRILLS: [(&str, &str); 17] = [
     ("drain", "drained for 2.5 s instead of 45 s"),
 ];
 
-/// Returns the shipped scenario `name` with shortened faults and relaxed objectives.
+/// Returns the scenario of the built-in drill (scripted fault exercise) `name`, with shortened
+/// faults and relaxed objectives.
 fn shortened_scenario(name: &str) -> anyhow::Result<Scenario> {
     let (_, text) = SHIPPED
         .iter()
-        .find(|(found, _)| *found == name)
+        .find(|(shipped_name, _)| *shipped_name == name)
         .with_context(|| format!("{name} is not shipped"))?;
     let mut scenario = parse(name, text)?;
     scenario.probes.steady_s = 1;
@@ -92,81 +95,89 @@ fn relax_objectives(scenario: &mut Scenario) {
 
 /// Sets `drills_allowed`, waits until all three masters have the setting, and returns the cluster's
 /// id.
-async fn allow_drills(world: &mut RealCluster) -> anyhow::Result<String> {
-    let mut client = world.cluster.client(0);
+async fn allow_drills(test_cluster: &mut RealCluster) -> anyhow::Result<String> {
+    let mut client = test_cluster.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     for number in 0..3 {
         let is_allowed = |settings: &Value| settings["drills_allowed"] == true;
-        world.cluster.wait(number, "the setting to be known", "/v1/config", is_allowed).await?;
+        test_cluster
+            .cluster
+            .wait(number, "the setting to be known", "/v1/config", is_allowed)
+            .await?;
     }
 
-    let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+    let status =
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?;
     Ok(status.value.cluster.to_string())
 }
 
 /// Writes the scenario to a file and builds the `saltern drill run` command for it. `cluster` is
 /// the cluster id to pass to `--confirm`.
 fn drill_command(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     scenario: &Scenario,
     cluster: &str,
     extra_arguments: &[&str],
 ) -> anyhow::Result<Command> {
-    let file = world.dir.path().join(format!("{}.yaml", scenario.id));
+    let file = test_cluster.dir.path().join(format!("{}.yaml", scenario.id));
 
     // JSON is valid YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
     let file = file.display().to_string();
-    let reports = world.dir.path().join("reports").display().to_string();
-    let mut command = Command::new(&world.cluster.fleet.binaries().cli);
+    let reports = test_cluster.dir.path().join("reports").display().to_string();
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command
         .args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"])
         .args(extra_arguments);
-    command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1");
+    command.env("SALTERN_SERVER", test_cluster.cluster.fleet.server_list()).env("NO_COLOR", "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Ok(command)
 }
 
-/// Runs a drill to completion. Returns the command's output and its JSON report, which is `Null` if
-/// the command printed none.
+/// Runs the drill (scripted fault exercise) `scenario` to completion on the cluster whose id is
+/// `cluster`. Returns the command's output and its JSON report, which is `Null` if the command
+/// printed none.
 fn run_drill(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     scenario: &Scenario,
     cluster: &str,
     extra_arguments: &[&str],
 ) -> anyhow::Result<(Output, Value)> {
-    let output = drill_command(world, scenario, cluster, extra_arguments)?.output()?;
+    let output = drill_command(test_cluster, scenario, cluster, extra_arguments)?.output()?;
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     Ok((output, report))
 }
 
-/// Asserts that a drill passed, and that its canaries (probe writes and probe jobs) did some work.
+/// Asserts that a drill (a scripted fault exercise) passed, and that some of its probe writes and
+/// probe jobs succeeded.
 #[track_caller]
 fn assert_passed((output, report): &(Output, Value)) {
     assert_eq!(output.status.code(), Some(0), "{}", describe_output(output));
     assert_eq!(report["findings"]["verdict"], "pass", "{report:#}");
     assert!(
         report["findings"]["counts"]["writes"].as_u64() > Some(0),
-        "canaries wrote: {report:#}"
+        "no probe write was made: {report:#}"
     );
     assert!(
         report["findings"]["counts"]["returned"].as_u64() > Some(0),
-        "canaries worked: {report:#}"
+        "no probe job returned: {report:#}"
     );
 }
 
+/// Runs a shortened version of every shipped drill. A drill injects faults into a live cluster,
+/// checks that the cluster copes, and undoes the faults.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() -> anyhow::Result<()>
 {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 4,
         regions,
         ..RealClusterOptions::default()
     })
     .await?;
-    let cluster = check_refusals_and_allow_drills(&mut world).await?;
+    let cluster = check_refusals_and_allow_drills(&mut test_cluster).await?;
     assert_eq!(
         SHORTENED_DRILLS.map(|(name, _)| name).to_vec(),
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
@@ -174,9 +185,15 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
 
     // Run each drill, with extra checks of the report for some of them.
     for (name, leaves_out) in SHORTENED_DRILLS {
-        world.cluster.wait_for_voters(3).await?;
-        let outcome =
-            run_drill(&world, &shortened_scenario(name)?, &cluster, &["--sacrifice", "minion-4"])?;
+        test_cluster.cluster.wait_for_voters(3).await?;
+        let outcome = run_drill(
+            &test_cluster,
+            &shortened_scenario(name)?,
+            &cluster,
+            &["--sacrifice", "minion-4"],
+        )?;
+
+        // `outcome` is the command's output and its JSON report.
         let report = &outcome.1;
         let findings = &outcome.1["findings"];
         println!(
@@ -187,7 +204,7 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
         assert_passed(&outcome);
 
         match name {
-            "leader-crash" => check_leader_crash_report(&world, report)?,
+            "leader-crash" => check_leader_crash_report(&test_cluster, report)?,
             "key-compromised" | "revoke-in-partition" => {
                 assert!(findings["revoked_ms"].is_u64(), "{report:#}")
             }
@@ -202,7 +219,8 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
 
     // No fault, lease or pending undo is left on any master.
     for number in 0..3 {
-        let view = world.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
+        let view =
+            test_cluster.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
         assert!(
             view.faults.is_empty() && view.lease.is_none() && view.pending_undos.is_empty(),
             "{view:?}"
@@ -210,19 +228,20 @@ async fn shipped_drills_pass_on_a_healthy_cluster_clean_up_and_are_recorded() ->
     }
 
     // The minion that the drills were allowed to sacrifice is connected again.
-    world.cluster.wait_for_connected(0, 4).await?;
-    check_reports_are_stored(&world).await?;
-    the_audit_log_names_each_drill_once(&world).await
+    test_cluster.cluster.wait_for_connected(0, 4).await?;
+    check_reports_are_stored(&test_cluster).await?;
+    the_audit_log_names_each_drill_once(&test_cluster).await
 }
 
-/// Checks that a drill is refused while drills are not allowed, and when it is confirmed with the
-/// wrong cluster id. Leaves drills allowed and returns the cluster's id.
-async fn check_refusals_and_allow_drills(world: &mut RealCluster) -> anyhow::Result<String> {
+/// Checks that a drill (a scripted fault exercise) is refused while `drills_allowed` is off, and
+/// when it is confirmed with the wrong cluster id. Leaves drills allowed and returns the cluster's
+/// id.
+async fn check_refusals_and_allow_drills(test_cluster: &mut RealCluster) -> anyhow::Result<String> {
     let status =
-        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let cluster = status.cluster.to_string();
     let crash = shortened_scenario("leader-crash")?;
-    let (refused, _) = run_drill(world, &crash, &cluster, &[])?;
+    let (refused, _) = run_drill(test_cluster, &crash, &cluster, &[])?;
     assert_eq!(refused.status.code(), Some(2), "{}", describe_output(&refused));
     for expected in ["drills_allowed true", "the drill is not begun: see above"] {
         assert!(
@@ -232,20 +251,21 @@ async fn check_refusals_and_allow_drills(world: &mut RealCluster) -> anyhow::Res
         );
     }
 
-    allow_drills(world).await?;
-    let (wrong, _) = run_drill(world, &crash, "00000000", &[])?;
+    allow_drills(test_cluster).await?;
+    let (wrong, _) = run_drill(test_cluster, &crash, "00000000", &[])?;
     assert_eq!(wrong.status.code(), Some(64), "another cluster's id: {}", describe_output(&wrong));
     Ok(cluster)
 }
 
 /// Checks that the `leader-crash` drill took its target master down, and that the report has an
 /// election time and a forecast.
-fn check_leader_crash_report(world: &RealCluster, report: &Value) -> anyhow::Result<()> {
+fn check_leader_crash_report(test_cluster: &RealCluster, report: &Value) -> anyhow::Result<()> {
     let target = &report["plan"]["steps"][0]["masters"][0];
-    let master = world.cluster.fleet.masters.iter().find(|master| *target == master.name.as_str());
+    let master =
+        test_cluster.cluster.fleet.masters.iter().find(|master| *target == master.name.as_str());
     let master = master.with_context(|| format!("{report:#}"))?;
-    assert!(report["findings"]["recovery"]["elect_ms"].is_u64(), "another one led: {report:#}");
-    assert!(report["forecast"]["write_gap_ms"].is_array(), "it was foretold: {report:#}");
+    assert!(report["findings"]["recovery"]["elect_ms"].is_u64(), "no election time: {report:#}");
+    assert!(report["forecast"]["write_gap_ms"].is_array(), "no predicted write gap: {report:#}");
 
     let log = std::fs::read_to_string(master.dir.join("log"))?;
     assert!(log.contains("a drill has this master down for 2500 ms"), "{log}");
@@ -253,8 +273,8 @@ fn check_leader_crash_report(world: &RealCluster, report: &Value) -> anyhow::Res
 }
 
 /// Checks that the masters store a report of each drill, and that the CLI wrote all report files.
-async fn check_reports_are_stored(world: &RealCluster) -> anyhow::Result<()> {
-    let shown = world.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
+async fn check_reports_are_stored(test_cluster: &RealCluster) -> anyhow::Result<()> {
+    let shown = test_cluster.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
     assert_eq!(
         shown.as_array().map(Vec::len),
         Some(SHORTENED_DRILLS.len()),
@@ -262,7 +282,8 @@ async fn check_reports_are_stored(world: &RealCluster) -> anyhow::Result<()> {
     );
     assert_eq!(shown[0]["verdict"], "pass", "{shown}");
 
-    let runs: Vec<_> = std::fs::read_dir(world.dir.path().join("reports"))?.flatten().collect();
+    let runs: Vec<_> =
+        std::fs::read_dir(test_cluster.dir.path().join("reports"))?.flatten().collect();
     assert_eq!(runs.len(), SHORTENED_DRILLS.len(), "{runs:?}");
     for run in runs {
         for file in ["report.html", "report.json", "junit.xml", "notes.ndjson"] {
@@ -275,9 +296,9 @@ async fn check_reports_are_stored(world: &RealCluster) -> anyhow::Result<()> {
 
 /// Checks that the audit log records the start and the verdict of each drill once, and none of the
 /// thousands of probe writes that drills make.
-async fn the_audit_log_names_each_drill_once(world: &RealCluster) -> anyhow::Result<()> {
+async fn the_audit_log_names_each_drill_once(test_cluster: &RealCluster) -> anyhow::Result<()> {
     let query = |action: &str| format!("limit=1000&action={action}");
-    let mut client = world.cluster.client(0);
+    let mut client = test_cluster.cluster.client(0);
     for (action, expected) in
         [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")]
     {
@@ -303,7 +324,8 @@ async fn the_audit_log_names_each_drill_once(world: &RealCluster) -> anyhow::Res
     Ok(())
 }
 
-/// Starts three masters that have the planted bug `bug` switched on, and `minions` minions.
+/// Starts three masters that have the deliberate test bug named `bug` switched on, and `minions`
+/// minions.
 async fn cluster_with_planted_bug(bug: &str, minions: usize) -> anyhow::Result<RealCluster> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let mut environment = faults::environment();
@@ -321,12 +343,12 @@ async fn cluster_with_planted_bug(bug: &str, minions: usize) -> anyhow::Result<R
 
 /// Transfers leadership to the master that `minion-1` is attached to, and returns that master's
 /// index. With only three minions, the current leader may well have none attached.
-async fn move_leadership_to_minions_master(world: &RealCluster) -> anyhow::Result<usize> {
-    let number = world.master_of(0, "minion-1").await?;
-    if world.leader(0).await? != number {
-        let to = Some(world.cluster.fleet.masters[number].name.clone());
+async fn move_leadership_to_minions_master(test_cluster: &RealCluster) -> anyhow::Result<usize> {
+    let number = test_cluster.master_of(0, "minion-1").await?;
+    if test_cluster.leader(0).await? != number {
+        let to = Some(test_cluster.cluster.fleet.masters[number].name.clone());
         let request = TransferRequest { to, dry_run: false };
-        let answer = world
+        let answer = test_cluster
             .cluster
             .client(0)
             .post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request)
@@ -336,36 +358,45 @@ async fn move_leadership_to_minions_master(world: &RealCluster) -> anyhow::Resul
     Ok(number)
 }
 
-/// Returns whether the log of the master with index `number` shows that the planted bug is on.
-fn has_planted_bug(world: &RealCluster, number: usize, bug: &str) -> anyhow::Result<bool> {
-    let log = std::fs::read_to_string(world.cluster.fleet.masters[number].dir.join("log"))?;
+/// Returns whether the log of the master with index `number` shows that the deliberate test bug
+/// `bug` is switched on.
+fn has_planted_bug(test_cluster: &RealCluster, number: usize, bug: &str) -> anyhow::Result<bool> {
+    let log = std::fs::read_to_string(test_cluster.cluster.fleet.masters[number].dir.join("log"))?;
     Ok(log.contains(&format!("planted on purpose: {bug}")))
 }
 
+/// Checks that a drill (a fault injection exercise on a live cluster) detects lost job returns, by
+/// running it on masters with a deliberately planted bug.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     let bug = "return-acked-before-commit";
-    let mut world = cluster_with_planted_bug(bug, 3).await?;
-    let cluster = allow_drills(&mut world).await?;
+    let mut test_cluster = cluster_with_planted_bug(bug, 3).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
 
     // With this bug, a master that is cut off acknowledges returns that it cannot commit. Crashing
     // that master then loses them.
-    let leader = move_leadership_to_minions_master(&world).await?;
-    ensure!(has_planted_bug(&world, leader, bug)?, "the bug is there");
+    let leader = move_leadership_to_minions_master(&test_cluster).await?;
+    ensure!(has_planted_bug(&test_cluster, leader, bug)?, "the planted bug is off");
 
     // Combine two scenarios: isolate the leader, and crash it while it is isolated.
     let mut lossy = shortened_scenario("minority-isolated")?;
     lossy.id = "returns-dropped".into();
+
+    // A mark is a probe job that the drill submits repeatedly.
     lossy.probes.mark_every_ms = 50;
     lossy.probes.mark_runs_ms = 700;
     lossy.actions.extend(shortened_scenario("leader-crash")?.actions);
+
+    // Action 0 is the isolation, and action 1 the crash.
     lossy.actions[0].for_ms = Some(1_500);
     lossy.actions[1].at_ms = Some(1_200);
     lossy.actions[1].for_ms = Some(500);
 
-    let (output, report) = run_drill(&world, &lossy, &cluster, &[])?;
+    let (output, report) = run_drill(&test_cluster, &lossy, &cluster, &[])?;
     assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
+
+    // `lost` holds the number of losses and a list of their descriptions.
     assert!(report["findings"]["lost"][0].as_u64() > Some(0), "{report:#}");
     assert!(
         report["findings"]["lost"][1][0]
@@ -380,13 +411,14 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<()> {
     let bug = "rejected-key-served";
-    let mut world = cluster_with_planted_bug(bug, 2).await?;
-    let cluster = allow_drills(&mut world).await?;
-    ensure!(has_planted_bug(&world, 0, bug)?, "the bug is there");
+    let mut test_cluster = cluster_with_planted_bug(bug, 2).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
+    ensure!(has_planted_bug(&test_cluster, 0, bug)?, "the planted bug is off");
 
     let mut compromised = shortened_scenario("key-compromised")?;
     compromised.objectives.revoked_ms = Some(1_000);
-    let (output, report) = run_drill(&world, &compromised, &cluster, &["--sacrifice", "minion-2"])?;
+    let (output, report) =
+        run_drill(&test_cluster, &compromised, &cluster, &["--sacrifice", "minion-2"])?;
     assert_eq!(output.status.code(), Some(1), "{}", describe_output(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
@@ -396,28 +428,32 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
         .filter(|objective| objective["met"] == false)
         .map(|objective| &objective["name"])
         .collect();
-    assert_eq!(missed, ["a revoked key is served"], "and nothing else: {report:#}");
+    assert_eq!(missed, ["a revoked key is served"], "no other objective may be missed: {report:#}");
     Ok(())
 }
 
 /// Starts a drill that rejects the key of `minion-2` for ten minutes, and waits until the key is
 /// rejected. Returns the running `saltern drill run` process and the key.
 async fn start_key_rejection_drill(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     cluster: &str,
 ) -> anyhow::Result<(tokio::process::Child, KeyView)> {
     let mut endless = shortened_scenario("key-compromised")?;
     endless.actions[0].for_ms = Some(600_000);
-    let command = drill_command(world, &endless, cluster, &["--sacrifice", "minion-2"])?;
+    let command = drill_command(test_cluster, &endless, cluster, &["--sacrifice", "minion-2"])?;
     let child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
-    Ok((child, wait_for_key_state(world, KeyState::Rejected).await?))
+    Ok((child, wait_for_key_state(test_cluster, KeyState::Rejected).await?))
 }
 
 /// Waits until the key of `minion-2` is in `state`, and returns the key.
-async fn wait_for_key_state(world: &RealCluster, state: KeyState) -> anyhow::Result<KeyView> {
+async fn wait_for_key_state(
+    test_cluster: &RealCluster,
+    state: KeyState,
+) -> anyhow::Result<KeyView> {
     let poll = async {
         loop {
-            let keys = world.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+            let keys =
+                test_cluster.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
             if let Some(key) =
                 keys.into_iter().find(|key| key.minion.as_str() == "minion-2" && key.state == state)
             {
@@ -432,30 +468,45 @@ async fn wait_for_key_state(world: &RealCluster, state: KeyState) -> anyhow::Res
         .with_context(|| format!("the key does not become {state:?}"))?
 }
 
+/// Checks that the faults of a drill (a fault injection exercise on a live cluster) are undone even
+/// if its coordinator is interrupted or killed.
+///
+/// The coordinator holds a lease on the masters and registers an undo step for each fault. The
+/// masters perform these steps when the lease expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 2).await?;
-    let cluster = allow_drills(&mut world).await?;
+    let mut test_cluster = RealCluster::start(3, 2).await?;
+    let cluster = allow_drills(&mut test_cluster).await?;
 
-    // Simulate a closed terminal: stderr loses its reader and the coordinator gets SIGHUP. The
-    // coordinator must undo the fault itself.
-    let (mut child, key) = start_key_rejection_drill(&world, &cluster).await?;
+    // Simulate a closed terminal: stderr loses its reader and the coordinator (the
+    // `saltern drill run` process) gets SIGHUP. The coordinator must undo the fault itself.
+    let (mut child, key) = start_key_rejection_drill(&test_cluster, &cluster).await?;
     drop(child.stderr.take());
     let id = i32::try_from(child.id().context("it runs")?)?;
     kill_process(Pid::from_raw(id).context("a process")?, Signal::HUP)?;
     let output = tokio::time::timeout(WAIT_TIMEOUT, child.wait_with_output())
         .await
         .context("it does not end")??;
-    assert_eq!(output.status.code(), Some(2), "broken off in order: {}", describe_output(&output));
+    assert_eq!(
+        output.status.code(),
+        Some(2),
+        "expected an orderly abort: {}",
+        describe_output(&output)
+    );
 
     let report: Value = serde_json::from_slice(&output.stdout)?;
     assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
-    wait_for_key_state(&world, KeyState::Accepted).await?;
+    wait_for_key_state(&test_cluster, KeyState::Accepted).await?;
 
     // Repeating an undo succeeds, because the reply to the first attempt may have been lost. An
     // undo that is impossible fails.
-    let servers =
-        world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
+    let servers = test_cluster
+        .cluster
+        .fleet
+        .masters
+        .iter()
+        .map(|master| Server::Unix(master.socket()))
+        .collect();
     let clients = MasterClients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
     let accept = UndoStep::Accept { minion: key.minion, fingerprint: key.fingerprint };
     undo::perform(&accept, &clients, Duration::from_secs(20)).await?;
@@ -466,10 +517,10 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     );
 
     // Now kill the coordinator with SIGKILL, so that the masters have to undo the faults.
-    let (mut child, _) = start_key_rejection_drill(&world, &cluster).await?;
-    let mut client = world.cluster.client(0);
+    let (mut child, _) = start_key_rejection_drill(&test_cluster, &cluster).await?;
+    let mut client = test_cluster.cluster.client(0);
     let view = client.get::<DrillView>("/v1/drill", "").await?.value;
-    assert_eq!(view.pending_undos, [accept.clone()], "masters know what to undo");
+    assert_eq!(view.pending_undos, std::slice::from_ref(&accept), "masters know what to undo");
 
     child.kill().await?;
 
@@ -477,11 +528,15 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     let drill = view.lease.context("it has a lease")?.drill;
     let undos = vec![accept, UndoStep::Undrain { master: "master-3".into() }];
     let undo_list = UndoList { version: 100, undos };
-    let notes = execution_log_path(&drill, "minion-1");
+    let execution_log = execution_log_path(&drill, "minion-1");
     let last_renewal =
         DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
-        world.cluster.client(number).post::<_, DrillView>("/v1/drill", &last_renewal).await?;
+        test_cluster
+            .cluster
+            .client(number)
+            .post::<_, DrillView>("/v1/drill", &last_renewal)
+            .await?;
     }
 
     // Drain master-3. When the lease expires, both the rejection and the drain are undone.
@@ -489,23 +544,26 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
     client.post::<_, MemberResponse>("/v1/cluster/members", &request).await?;
-    wait_for_key_state(&world, KeyState::Accepted).await?;
+    wait_for_key_state(&test_cluster, KeyState::Accepted).await?;
     let undrained = |status: &Value| {
         status["members"]
             .as_array()
             .is_some_and(|all| all.len() == 3 && all.iter().all(|one| one["state"] == "active"))
     };
-    world
+    test_cluster
         .cluster
         .wait(0, "the master to take minions again", "/v1/cluster/status", undrained)
         .await?;
-    world.cluster.wait_for_connected(0, 2).await?;
+    test_cluster.cluster.wait_for_connected(0, 2).await?;
 
-    // The killed coordinator never collected the notes file of the canary minion, so remove it.
-    std::fs::remove_file(&notes).with_context(|| notes)?;
+    // The killed coordinator never collected the file in which its probe jobs logged their runs, so
+    // remove it.
+    std::fs::remove_file(&execution_log).with_context(|| execution_log)?;
     Ok(())
 }
 
+/// Checks that `saltern drill schedule` writes a systemd service and timer that run a drill (a
+/// fault injection exercise) periodically.
 #[test]
 fn scheduling_a_drill_writes_valid_systemd_units() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;

@@ -149,12 +149,12 @@ impl ElasticCluster {
     async fn wait_for_exit(&mut self, number: usize) -> anyhow::Result<ProcessExit> {
         let process =
             self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
-        let ending = process
+        let exit = process
             .wait(EXIT_TIMEOUT)
             .await
             .with_context(|| format!("master {} goes on running", number + 1))?;
         self.world.cluster.fleet.masters[number].process = None;
-        Ok(ending)
+        Ok(exit)
     }
 
     /// Removes a running member from the cluster. Checks that the master exits by itself with an
@@ -163,8 +163,8 @@ impl ElasticCluster {
         let name = self.name(number);
         self.members.retain(|member| *member != number);
         self.run_cluster_command(&["remove", &name, "--yes"])?;
-        let ending = self.wait_for_exit(number).await?;
-        require_removed(&ending)?;
+        let exit = self.wait_for_exit(number).await?;
+        require_removed(&exit)?;
         self.world.start_master(number)?;
         let again = self.wait_for_exit(number).await?;
         require_removed(&again)?;
@@ -177,9 +177,9 @@ impl ElasticCluster {
 }
 
 /// Checks that a master exited with 77, reporting that it was removed and how to join again.
-fn require_removed(ending: &ProcessExit) -> anyhow::Result<()> {
-    let output = ending.last_lines.join("\n");
-    ensure!(ending.status.code() == Some(77), "it ended with {:?}: {output}", ending.status);
+fn require_removed(exit: &ProcessExit) -> anyhow::Result<()> {
+    let output = exit.last_lines.join("\n");
+    ensure!(exit.status.code() == Some(77), "the master exited with {:?}: {output}", exit.status);
     ensure!(
         output.contains("was removed from its cluster") && output.contains("saltern-master join"),
         "{output}"
@@ -196,9 +196,9 @@ struct Load {
 
 impl Load {
     /// Starts submitting jobs through any master that responds, including masters that join later.
-    fn start(world: &RealCluster) -> Self {
+    fn start(test_cluster: &RealCluster) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let mut client = world.cluster.client_of(&[0, 1, 2, 3, 4]);
+        let mut client = test_cluster.cluster.client_of(&[0, 1, 2, 3, 4]);
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             let mut acknowledged = Vec::new();
@@ -225,6 +225,8 @@ impl Load {
     }
 }
 
+/// Grows a cluster from one master to five and shrinks it to one again, while jobs are submitted.
+/// Checks that no acknowledged job is lost. Masters are identified by their zero-based index.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> anyhow::Result<()> {
     let mut fixture = ElasticCluster::begin().await?;
@@ -267,7 +269,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
         describe_output(&refused)
     );
 
-    // Each removal must have rotated the state secret.
+    // Each removal must have rotated the key that encrypts the secrets in the replicated state.
     let is_current = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
     let secrets = fixture
         .world
@@ -309,16 +311,17 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
         .wait(leader, "three active masters", "/v1/cluster/status", settled)
         .await?;
 
-    // Plan the demotion of each follower with a dry run.
+    // Plan the demotion of each follower with a dry run (`true`). Each plan names the version of
+    // the master list on which it is based.
     let mut planned = Vec::new();
     for number in &others {
         let body = request(fixture, *number, None, true);
-        let answer =
+        let response =
             fixture.client().post::<_, MemberResponse>("/v1/cluster/members", &body).await?;
-        planned.push(answer.value.plan.master_list);
+        planned.push(response.value.plan.master_list);
     }
 
-    ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
+    ensure!(planned[0] == planned[1], "the plans use different master lists: {planned:?}");
 
     // Submit both plans at once.
     let change = async |index: usize| {
@@ -383,12 +386,12 @@ async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> 
     }
 
     fixture.world.start_master(number)?;
-    let ending = fixture.wait_for_exit(number).await?;
-    let words = ending.last_lines.join("\n");
+    let exit = fixture.wait_for_exit(number).await?;
+    let log = exit.last_lines.join("\n");
     ensure!(
-        ending.status.code() == Some(65) && words.contains("and nothing else"),
-        "{:?}: {words}",
-        ending.status
+        exit.status.code() == Some(65) && log.contains("and nothing else"),
+        "{:?}: {log}",
+        exit.status
     );
 
     let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
@@ -411,8 +414,8 @@ async fn removed_while_dead(fixture: &mut ElasticCluster, number: usize) -> anyh
 
     let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
     fixture.world.start_master(number)?;
-    let ending = fixture.wait_for_exit(number).await?;
-    require_removed(&ending)?;
+    let exit = fixture.wait_for_exit(number).await?;
+    require_removed(&exit)?;
 
     let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.name != name), "{status:?}");
@@ -438,30 +441,34 @@ async fn demoted_stays_a_learner(
     Ok(())
 }
 
+/// Checks three ways to take a master out of service: `cluster drain`, SIGTERM and
+/// `saltern-master drain`. Draining moves a master's minions and its leadership to other masters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 6).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 6).await?;
     let queried_master = 0;
-    let spread = serde_json::json!(1_000);
-    world
+    let drain_spread_ms = serde_json::json!(1_000);
+    test_cluster
         .cluster
         .client(queried_master)
-        .put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &spread)
+        .put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &drain_spread_ms)
         .await?;
-    let mut burst = world.burst("drain", 4.0)?;
+
+    // A burst is a series of jobs whose executions are counted. Each job runs for four seconds.
+    let mut burst = test_cluster.burst("drain", 4.0)?;
 
     // Drain one master with the operator's command while a job runs. The master keeps running.
-    let drained = world.master_of(queried_master, "minion-1").await?;
+    let drained = test_cluster.master_of(queried_master, "minion-1").await?;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != drained).collect();
-    let mut client = world.cluster.client_of(&survivors);
+    let mut client = test_cluster.cluster.client_of(&survivors);
     burst.submit(&mut client).await?;
     wait_for_starts(&burst, 6).await?;
-    let name = world.cluster.fleet.masters[drained].name.clone();
-    let output = world.saltern(&survivors, &["cluster", "drain", &name, "--yes"])?;
+    let name = test_cluster.cluster.fleet.masters[drained].name.clone();
+    let output = test_cluster.saltern(&survivors, &["cluster", "drain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     // Its minions move to other masters, and it is not the leader.
-    let elsewhere = |name: String| {
+    let all_moved_from = |name: String| {
         move |list: &MinionList| {
             let is_moved = |view: &saltern_wire::api::MinionView| {
                 view.presence == Presence::Connected
@@ -472,59 +479,60 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     };
 
     let what = format!("every minion to be connected elsewhere than {name}");
-    world.cluster.wait(survivors[0], &what, "/v1/minions", elsewhere(name.clone())).await?;
+    test_cluster
+        .cluster
+        .wait(survivors[0], &what, "/v1/minions", all_moved_from(name.clone()))
+        .await?;
 
     let leader = eventually(async || {
-        let leader = world.leader(survivors[0]).await?;
+        let leader = test_cluster.leader(survivors[0]).await?;
         ensure!(leader != drained, "a draining master leads");
         Ok(leader)
     })
     .await?;
 
     // Undrain it, and stop the leader with SIGTERM while the same job is still running.
-    let output = world.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
+    let output = test_cluster.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    let process = world.cluster.fleet.masters[leader].process.as_mut().context("it runs")?;
+    let process = test_cluster.cluster.fleet.masters[leader].process.as_mut().context("it runs")?;
     process.terminate();
-    let ending = process.wait(EXIT_TIMEOUT).await.context("it does not end")?;
-    ensure!(
-        ending.status.code() == Some(0),
-        "{:?}: {}",
-        ending.status,
-        ending.last_lines.join("\n")
-    );
+    let exit = process.wait(EXIT_TIMEOUT).await.context("the master did not exit")?;
+    ensure!(exit.status.code() == Some(0), "{:?}: {}", exit.status, exit.last_lines.join("\n"));
 
-    world.cluster.fleet.masters[leader].process = None;
+    test_cluster.cluster.fleet.masters[leader].process = None;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
-    let mut client = world.cluster.client_of(&survivors);
+    let mut client = test_cluster.cluster.client_of(&survivors);
     burst.submit(&mut client).await.context("writes go on")?;
-    let tally = world.settle(&burst, &survivors).await?;
+    let tally = test_cluster.settle(&burst, &survivors).await?;
+
+    // Two jobs ran on six minions, each exactly once.
     assert_exact(&tally, 12, "a drain and a stop");
     ensure!(tally.interrupted == 0, "a job was interrupted: {tally:?}");
 
     // `saltern-master drain` drains the master on the local host and makes it exit.
-    world.start_master(leader)?;
-    world.cluster.wait_for_voters(3).await?;
-    let config = world.cluster.fleet.masters[leader].config();
-    let output = std::process::Command::new(&world.cluster.fleet.binaries().master)
+    test_cluster.start_master(leader)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
+    let config = test_cluster.cluster.fleet.masters[leader].config();
+    let output = std::process::Command::new(&test_cluster.cluster.fleet.binaries().master)
         .arg("drain")
         .arg("-c")
         .arg(&config)
         .output()?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    let ending = world.cluster.fleet.masters[leader]
+    let exit = test_cluster.cluster.fleet.masters[leader]
         .process
         .as_mut()
         .context("it ran")?
         .wait(EXIT_TIMEOUT)
         .await;
-    ensure!(ending.is_some_and(|ending| ending.status.code() == Some(0)), "it ends with 0");
+    ensure!(exit.is_some_and(|exit| exit.status.code() == Some(0)), "the master must exit with 0");
     Ok(())
 }
 
-/// Waits until at least `minions` minions have started the newest job of the burst.
+/// Waits until at least `minions` minions have started the job that was last submitted through
+/// `burst`.
 async fn wait_for_starts(burst: &Burst, minions: usize) -> anyhow::Result<()> {
     let newest = burst.submitted.len() - 1;
     let all = async {

@@ -31,27 +31,30 @@ async fn metrics_logs_and_systemd_notifications_match_their_documentation() -> a
     let backups = tempfile::tempdir()?;
     let master_extra = format!("log_format: json\nbackup_dir: {}\n", backups.path().display());
     let minion_extra = "log_format: json\nlog_level: debug\n".to_owned();
-    let wish = RealClusterOptions {
+    let options = RealClusterOptions {
         masters: 2,
         minions: 1,
         master_extra,
         minion_extra,
         ..RealClusterOptions::default()
     };
-    let mut world = RealCluster::start_with(wish).await?;
-    let view =
-        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), WAIT_TIMEOUT)
-            .await?;
-    metrics_are_named_by_the_conventions(&world, backups.path()).await?;
+    let mut test_cluster = RealCluster::start_with(options).await?;
+    let view = jobs::run(
+        &mut test_cluster.cluster.client(0),
+        &jobs::for_all("test.ping", &[]),
+        WAIT_TIMEOUT,
+    )
+    .await?;
+    metrics_are_named_by_the_conventions(&test_cluster, backups.path()).await?;
     let jid = view.summary.jid.to_string();
-    logs_are_structured_json(&world, &jid)?;
-    systemd_is_notified(&mut world).await
+    logs_are_structured_json(&test_cluster, &jid)?;
+    systemd_is_notified(&mut test_cluster).await
 }
 
 /// Checks that a master's metrics follow the Prometheus naming conventions and match the list in
 /// `ops/deploy/prometheus/metrics.txt`. Also checks that `/readyz` passes.
 async fn metrics_are_named_by_the_conventions(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     backups: &Path,
 ) -> anyhow::Result<()> {
     // The backup metrics need a backup. The first one is made soon after the start.
@@ -63,16 +66,16 @@ async fn metrics_are_named_by_the_conventions(
     tokio::time::timeout(WAIT_TIMEOUT, first_backup).await.context("no backup was made")?;
 
     // Collect each metric's type, under the name that a query would use.
-    let text = wait_for_all_metrics(world).await?;
-    let mut found = BTreeMap::new();
+    let text = wait_for_all_metrics(test_cluster).await?;
+    let mut metrics = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = line.split_once(' ').with_context(|| line.to_owned())?;
         let name = if kind == "counter" { format!("{name}_total") } else { name.to_owned() };
-        found.insert(name, kind.to_owned());
+        metrics.insert(name, kind.to_owned());
     }
 
-    for (name, kind) in &found {
-        ensure!(name.starts_with("saltern_"), "{name} does not say whose it is");
+    for (name, kind) in &metrics {
+        ensure!(name.starts_with("saltern_"), "{name} lacks the saltern_ prefix");
         ensure!((kind == "counter") == name.ends_with("_total"), "{name} is a {kind}");
         let last = name.trim_end_matches("_total").rsplit('_').next().unwrap_or_default();
         ensure!(
@@ -85,14 +88,14 @@ async fn metrics_are_named_by_the_conventions(
         );
     }
 
-    // Only the known labels may appear.
+    // Only the known labels may appear. A sample looks like `name{label="a",other="b"} 1`.
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some((_, labels)) = line.split_once('{') else { continue };
         let labels = labels.split_once('}').map_or(labels, |(labels, _)| labels);
         for label in
             labels.split("\",").filter_map(|pair| pair.split_once('=')).map(|(name, _)| name)
         {
-            ensure!(LABELS.contains(&label), "{line}: {label} is no label of ours");
+            ensure!(LABELS.contains(&label), "{line}: {label} is not an allowed label");
         }
     }
 
@@ -100,16 +103,17 @@ async fn metrics_are_named_by_the_conventions(
     let listed = include_str!("../../../../ops/deploy/prometheus/metrics.txt");
     let listed: BTreeSet<&str> =
         listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
-    let found: Vec<String> = found.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
-    let exposed: BTreeSet<&str> = found.iter().map(String::as_str).collect();
+    let metrics: Vec<String> =
+        metrics.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
+    let exposed: BTreeSet<&str> = metrics.iter().map(String::as_str).collect();
     ensure!(
         listed == exposed,
         "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}",
-        found.join("\n")
+        metrics.join("\n")
     );
 
     eventually(async || {
-        let ready = get_text(world, "/readyz?verbose").await?;
+        let ready = get_text(test_cluster, "/readyz?verbose").await?;
         for check in ["quorum", "caught_up", "not_draining", "disk_space"] {
             ensure!(ready.contains(&format!("[+] {check} ok\n")), "{ready}");
         }
@@ -120,10 +124,10 @@ async fn metrics_are_named_by_the_conventions(
 
 /// Polls `/metrics` until the metrics that appear late (peer latency and backup age) are present,
 /// and returns the response.
-async fn wait_for_all_metrics(world: &RealCluster) -> anyhow::Result<String> {
+async fn wait_for_all_metrics(test_cluster: &RealCluster) -> anyhow::Result<String> {
     let measured = async {
         loop {
-            let text = get_text(world, "/metrics").await?;
+            let text = get_text(test_cluster, "/metrics").await?;
             let awaited = ["saltern_peer_round_trip_p99_seconds{", "saltern_backup_age_seconds "];
             if awaited.iter().all(|name| text.contains(name)) {
                 return anyhow::Ok(text);
@@ -135,8 +139,8 @@ async fn wait_for_all_metrics(world: &RealCluster) -> anyhow::Result<String> {
 }
 
 /// Returns the body of an HTTP GET of `path` from the first master.
-async fn get_text(world: &RealCluster, path: &str) -> anyhow::Result<String> {
-    let reply = world.cluster.client(0).download(path).await?;
+async fn get_text(test_cluster: &RealCluster, path: &str) -> anyhow::Result<String> {
+    let reply = test_cluster.cluster.client(0).download(path).await?;
     let bytes = reply
         .bytes(METRICS_BYTES_MAX, WAIT_TIMEOUT)
         .await
@@ -147,8 +151,8 @@ async fn get_text(world: &RealCluster, path: &str) -> anyhow::Result<String> {
 /// Checks that every log line of a master and a minion is a JSON object with a timestamp, a level
 /// and a message. The line about an election must have the term, and a line of the minion must have
 /// the job id `jid`.
-fn logs_are_structured_json(world: &RealCluster, jid: &str) -> anyhow::Result<()> {
-    let fleet = &world.cluster.fleet;
+fn logs_are_structured_json(test_cluster: &RealCluster, jid: &str) -> anyhow::Result<()> {
+    let fleet = &test_cluster.cluster.fleet;
     let read = |dir: &Path| -> anyhow::Result<Vec<Value>> {
         let text = std::fs::read_to_string(dir.join("log"))?;
         text.lines()
@@ -170,7 +174,7 @@ fn logs_are_structured_json(world: &RealCluster, jid: &str) -> anyhow::Result<()
     let election = master
         .iter()
         .find(|line| line["message"] == "this master leads")
-        .context("no election was told")?;
+        .context("no election was logged")?;
     ensure!(election["term"].as_u64() >= Some(1), "{election}");
     ensure!(
         minion.iter().any(|line| line["jid"] == jid),
@@ -181,9 +185,11 @@ fn logs_are_structured_json(world: &RealCluster, jid: &str) -> anyhow::Result<()
 
 /// Checks that both the master and the minion notify systemd of their readiness, their status and
 /// their shutdown, and send repeated watchdog pings.
-async fn systemd_is_notified(world: &mut RealCluster) -> anyhow::Result<()> {
-    let dirs =
-        [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
+async fn systemd_is_notified(test_cluster: &mut RealCluster) -> anyhow::Result<()> {
+    let dirs = [
+        test_cluster.cluster.fleet.masters[0].dir.clone(),
+        test_cluster.cluster.fleet.minions[0].dir.clone(),
+    ];
     let mut sockets = Vec::new();
     for dir in &dirs {
         sockets.push(UnixDatagram::bind(dir.join("notify"))?);
@@ -194,7 +200,7 @@ async fn systemd_is_notified(world: &mut RealCluster) -> anyhow::Result<()> {
         let socket = dir.join("notify").display().to_string();
         [("NOTIFY_SOCKET".to_owned(), socket), ("WATCHDOG_USEC".to_owned(), "1000000".to_owned())]
     };
-    let fleet = &mut world.cluster.fleet;
+    let fleet = &mut test_cluster.cluster.fleet;
     fleet.masters[0].environment.extend(environment(&dirs[0]));
     fleet.minions[0].environment.extend(environment(&dirs[1]));
     let master = fleet.masters[0].process.take().context("it runs")?;
@@ -217,10 +223,10 @@ async fn systemd_is_notified(world: &mut RealCluster) -> anyhow::Result<()> {
     expect_notifications(&sockets[1], &startup_messages, &["works through master-"])
         .await
         .context("the minion")?;
-    a_freeze_extends_the_watchdog(world, &sockets[0]).await.context("a drill")?;
+    a_freeze_extends_the_watchdog(test_cluster, &sockets[0]).await.context("a drill")?;
 
     // Both announce their shutdown.
-    let fleet = &world.cluster.fleet;
+    let fleet = &test_cluster.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
         process.as_ref().context("it runs")?.terminate();
     }
@@ -229,13 +235,14 @@ async fn systemd_is_notified(world: &mut RealCluster) -> anyhow::Result<()> {
     expect_notifications(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
 }
 
-/// Checks that a master extends its systemd watchdog timeout by the length of a drill's freeze
-/// beforehand, and restores the timeout afterwards.
+/// Checks that a master extends its systemd watchdog timeout before a drill (a scripted fault
+/// exercise) freezes it, and restores the timeout afterwards. `socket` receives the master's
+/// systemd notifications.
 async fn a_freeze_extends_the_watchdog(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     socket: &UnixDatagram,
 ) -> anyhow::Result<()> {
-    let mut client = world.cluster.client(0);
+    let mut client = test_cluster.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     let begin =
         DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
@@ -266,6 +273,7 @@ async fn expect_notifications(
         while remaining.peek().is_some() || !status_seen {
             let length = socket.recv(&mut bytes).await?;
             for line in String::from_utf8_lossy(&bytes[..length]).lines() {
+                // Move on to the next expected line if this line is the awaited one.
                 remaining.next_if(|expected| **expected == line);
                 status_seen |=
                     line.starts_with("STATUS=") && statuses.iter().any(|text| line.contains(text));
@@ -278,7 +286,9 @@ async fn expect_notifications(
     match tokio::time::timeout(WAIT_TIMEOUT, listen).await {
         Ok(result) => result,
         Err(_) => {
-            anyhow::bail!("{expected:?} and one of {statuses:?} were not said, but {received:?}")
+            anyhow::bail!(
+                "{expected:?} and one of {statuses:?} did not arrive; received {received:?}"
+            )
         }
     }
 }

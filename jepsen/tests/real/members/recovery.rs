@@ -15,8 +15,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// The fault points at which `recover apply` is made to crash: once before it starts to write, and
-/// before and after each of its two writes.
+/// The injected faults (`POINT=abort@N` aborts the Nth time that the code passes `POINT`) that make
+/// `recover apply` crash: once before it starts to write, and before and after each of its two
+/// writes.
 const CRASH_POINTS: [&str; 5] = [
     "log.append.before=abort@1",
     "log.sync.after=abort@1",
@@ -50,41 +51,42 @@ fn copy_dir(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 /// Returns the arguments of `saltern-master recover apply` for the cluster with id `cluster`,
 /// including those that supply the root key.
-fn apply_arguments(world: &RealCluster, cluster: &str) -> Vec<String> {
+fn apply_arguments(test_cluster: &RealCluster, cluster: &str) -> Vec<String> {
     let arguments = ["recover", "apply", "--confirm", cluster].map(str::to_owned);
-    arguments.into_iter().chain(world.cluster.fleet.root_key_arguments()).collect()
+    arguments.into_iter().chain(test_cluster.cluster.fleet.root_key_arguments()).collect()
 }
 
-/// Checks that `recover apply` can be repeated with the same result after it has crashed at the
-/// fault point `spec`. Works on a copy of the survivor's data directory.
+/// Checks that `recover apply` can be repeated with the same result after the injected fault `spec`
+/// has crashed it. Works on a copy of the data directory of the master with index `survivor`.
+/// `cluster` is the cluster's id.
 fn check_apply_survives_crash(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     survivor: usize,
     spec: &str,
     cluster: &str,
 ) -> anyhow::Result<()> {
-    let data = world.cluster.fleet.masters[survivor].data();
+    let data = test_cluster.cluster.fleet.masters[survivor].data();
     let twin = data.with_file_name("twin");
     copy_dir(&data, &twin)?;
     let dir = twin.display().to_string();
-    let mut apply = apply_arguments(world, cluster);
+    let mut apply = apply_arguments(test_cluster, cluster);
     apply.extend(["--data-dir".into(), dir.clone()]);
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
 
     // Run the command with the fault armed, so that it aborts.
-    let mut dying = Command::new(&world.cluster.fleet.binaries().master);
+    let mut dying = Command::new(&test_cluster.cluster.fleet.binaries().master);
     dying
         .args(&apply)
         .arg("-c")
-        .arg(world.cluster.fleet.masters[survivor].config())
+        .arg(test_cluster.cluster.fleet.masters[survivor].config())
         .env(FAULTS, spec);
     let died = dying.output()?;
     ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", describe_output(&died));
 
     // The directory must still be consistent, and a second attempt must succeed.
-    let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
+    let checked = master_command(test_cluster, survivor, &["check", "--data-dir", &dir])?;
     ensure!(checked.status.success(), "{spec}: {}", describe_output(&checked));
-    let again = master_command(world, survivor, &apply)?;
+    let again = master_command(test_cluster, survivor, &apply)?;
     ensure!(again.status.success(), "{spec}: {}", describe_output(&again));
     ensure!(
         String::from_utf8_lossy(&again.stdout).contains("generation 2"),
@@ -94,46 +96,53 @@ fn check_apply_survives_crash(
     Ok(std::fs::remove_dir_all(&twin)?)
 }
 
+/// Loses two of three masters for good, and rebuilds the cluster from the survivor with
+/// `recover plan` and `recover apply`. Recovery starts a new generation of the cluster, which shuts
+/// out the lost masters.
+///
+/// Exit code 75 means a temporary failure, and 64 a usage error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() -> anyhow::Result<()>
 {
-    let mut world = RealCluster::start_with_slow_elections(3, 2).await?;
-    let writer = WriteLoad::start(&world, &[0, 1, 2]);
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 2).await?;
+    let writer = WriteLoad::start(&test_cluster, &[0, 1, 2]);
     writer.wait_for(30).await?;
     let acknowledged = writer.stop().await?;
-    let survivor = world.leader(0).await?;
+    let survivor = test_cluster.leader(0).await?;
     let lost: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
-    let keys = world.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
+    let keys =
+        test_cluster.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
 
     // Make one more write that reaches only the survivor's disk. The client never learns its
     // outcome.
     for number in &lost {
-        let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
+        let process =
+            test_cluster.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
         ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not stop");
     }
 
-    let last = serde_json::json!(99_999);
-    let mut client = world.cluster.client(survivor);
-    let unanswered = client.put::<_, Value>("/v1/config/job_ttl_ms", &last);
+    let unacknowledged_value = serde_json::json!(99_999);
+    let mut client = test_cluster.cluster.client(survivor);
+    let unanswered = client.put::<_, Value>("/v1/config/job_ttl_ms", &unacknowledged_value);
     ensure!(
         !matches!(tokio::time::timeout(Duration::from_secs(3), unanswered).await, Ok(Ok(_))),
         "it was acknowledged"
     );
 
     for number in &lost {
-        world.kill_master(*number)?;
+        test_cluster.kill_master(*number)?;
         // Set the directory aside, so that the lost master can return with it later.
-        let data = world.cluster.fleet.masters[*number].data();
+        let data = test_cluster.cluster.fleet.masters[*number].data();
         std::fs::rename(&data, data.with_file_name("returns"))?;
     }
 
     // `recover plan` is refused while the master runs. Once the master is stopped, the plan lists
     // the entries that it holds, those that recovery brings back, and what it cannot know.
-    let running = master_command(&world, survivor, &["recover", "plan"])?;
+    let running = master_command(&test_cluster, survivor, &["recover", "plan"])?;
     ensure!(running.status.code() == Some(75), "{}", describe_output(&running));
 
-    world.kill_master(survivor)?;
-    let planned = master_command(&world, survivor, &["recover", "plan"])?;
+    test_cluster.kill_master(survivor)?;
+    let planned = master_command(&test_cluster, survivor, &["recover", "plan"])?;
     ensure!(planned.status.success(), "{}", describe_output(&planned));
 
     let plan = String::from_utf8(planned.stdout)?;
@@ -142,8 +151,13 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let committed = report["committed"].as_u64().context("committed")?;
     ensure!(last_index > committed, "the unanswered write is on its disk: {report}");
 
-    let newest = acknowledged.settings.iter().map(|write| write.upto).max().context("some")?;
-    ensure!(last_index > newest, "{report}, acknowledged up to {newest}");
+    // `write.upto` is an upper bound of the write's log index.
+    let last_acknowledged_index =
+        acknowledged.settings.iter().map(|write| write.upto).max().context("some")?;
+    ensure!(
+        last_index > last_acknowledged_index,
+        "{report}, acknowledged up to {last_acknowledged_index}"
+    );
 
     for expected in [
         "1 of 3 voters",
@@ -158,12 +172,18 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     // Given the report of a second voter, the plan sees a majority and finds recovery unnecessary.
     let mut other = report.clone();
-    let lost_id =
+
+    // Each entry of `voters` begins with the voter's id.
+    let voter_ids =
         report["voters"].as_array().context("voters")?.iter().map(|voter| voter[0].clone());
-    other["master"] = lost_id.into_iter().find(|id| *id != report["master"]).context("another")?;
+    other["master"] =
+        voter_ids.into_iter().find(|id| *id != report["master"]).context("another")?;
     other["last"] = (last_index - 1).into();
-    let both =
-        master_command(&world, survivor, &["recover", "plan", "--report", &other.to_string()])?;
+    let both = master_command(
+        &test_cluster,
+        survivor,
+        &["recover", "plan", "--report", &other.to_string()],
+    )?;
     ensure!(
         String::from_utf8_lossy(&both.stdout).contains("not needed"),
         "{} {line}",
@@ -173,8 +193,12 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     // `recover apply` requires the right cluster id. It is safe to kill at any time and to repeat.
     let cluster = report["cluster"].as_str().context("its id")?.to_owned();
     let apply = |cluster: &str| {
-        let arguments = apply_arguments(&world, cluster);
-        master_command(&world, survivor, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
+        let arguments = apply_arguments(&test_cluster, cluster);
+        master_command(
+            &test_cluster,
+            survivor,
+            &arguments.iter().map(String::as_str).collect::<Vec<_>>(),
+        )
     };
     let wrong = apply(&"0".repeat(cluster.len()))?;
     ensure!(
@@ -183,7 +207,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         describe_output(&wrong)
     );
     for spec in CRASH_POINTS {
-        check_apply_survives_crash(&world, survivor, spec, &cluster)?;
+        check_apply_survives_crash(&test_cluster, survivor, spec, &cluster)?;
     }
 
     let applied = apply(&cluster)?;
@@ -195,22 +219,27 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
         describe_output(&again)
     );
 
-    let checked = master_command(&world, survivor, &["check"])?;
+    let checked = master_command(&test_cluster, survivor, &["check"])?;
     ensure!(checked.status.success(), "{}", describe_output(&checked));
 
     // The survivor serves every entry that it held, including the unacknowledged write, and the
     // minions reconnect.
-    world.start_master(survivor)?;
-    let status = world.cluster.wait_for_serving(survivor, SETTLE_TIMEOUT).await?;
+    test_cluster.start_master(survivor)?;
+    let status = test_cluster.cluster.wait_for_serving(survivor, SETTLE_TIMEOUT).await?;
+
+    // The master list is the first one of generation 2.
     ensure!(status.master_list == (2, 1) && status.members.len() == 1, "{status:?}");
     ensure!(
         status.cluster.to_string() == cluster
-            && status.ca_fingerprint.to_string() == world.cluster.ca_fingerprint
+            && status.ca_fingerprint.to_string() == test_cluster.cluster.ca_fingerprint
     );
 
-    let mut client = world.cluster.client(survivor);
+    let mut client = test_cluster.cluster.client(survivor);
     let settings = client.get::<Value>("/v1/config", "").await?.value;
-    ensure!(settings["job_ttl_ms"] == last, "the unacknowledged write is gone: {settings}");
+    ensure!(
+        settings["job_ttl_ms"] == unacknowledged_value,
+        "the unacknowledged write is gone: {settings}"
+    );
     for write in &acknowledged.jobs {
         jobs::look_up(&mut client, write.value)
             .await
@@ -219,27 +248,35 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     let after = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
     ensure!(after == keys, "{after:?}");
-    world.cluster.wait_for_connected(survivor, 2).await?;
+    test_cluster.cluster.wait_for_connected(survivor, 2).await?;
     let view = jobs::run(&mut client, &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT).await?;
     ensure!(view.returns.len() == 2, "{view:?}");
 
-    check_lost_masters_are_refused(&mut world, survivor, &lost).await?;
+    check_lost_masters_are_refused(&mut test_cluster, survivor, &lost).await?;
 
     // New masters can join, and get new ids.
-    let known =
-        world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let known = test_cluster
+        .cluster
+        .client(survivor)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value;
     ensure!(known.members.len() == 1, "{known:?}");
 
-    let token = world.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
+    let token = test_cluster.saltern(&[survivor], &["cluster", "join-token", "--uses", "2"])?;
     let token = String::from_utf8(token.stdout)?.trim().to_owned();
     for number in &lost {
-        world.cluster.fleet.join(*number, &token)?;
-        world.start_master(*number)?;
+        test_cluster.cluster.fleet.join(*number, &token)?;
+        test_cluster.start_master(*number)?;
     }
 
-    world.cluster.wait_for_voters(3).await?;
-    let status =
-        world.cluster.client(lost[0]).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    test_cluster.cluster.wait_for_voters(3).await?;
+    let status = test_cluster
+        .cluster
+        .client(lost[0])
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value;
     let fresh = status.members.iter().filter(|member| member.id.0 > 1000).count();
     ensure!(fresh == 2, "{status:?}");
     Ok(())
@@ -251,36 +288,37 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 /// old cluster, minions that have connected to the survivor do not obey them. They exit as soon as
 /// they reach the survivor.
 async fn check_lost_masters_are_refused(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     survivor: usize,
     lost: &[usize],
 ) -> anyhow::Result<()> {
     for number in lost {
-        let data = world.cluster.fleet.masters[*number].data();
+        let data = test_cluster.cluster.fleet.masters[*number].data();
         copy_dir(&data.with_file_name("returns"), &data)?;
     }
 
-    let rejoined = master_command(world, lost[0], &["rejoin", "--force"])?;
+    let rejoined = master_command(test_cluster, lost[0], &["rejoin", "--force"])?;
     ensure!(!rejoined.status.success(), "{}", describe_output(&rejoined));
-    let data = world.cluster.fleet.masters[lost[0]].data();
+    let data = test_cluster.cluster.fleet.masters[lost[0]].data();
     std::fs::remove_dir_all(&data)?;
     copy_dir(&data.with_file_name("returns"), &data)?;
 
     // Freeze the survivor, so that no master informs the lost ones that they are outdated. Only the
     // minions know of the newer generation then.
-    world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
+    test_cluster.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
     for number in lost {
-        world.start_master(*number)?;
+        test_cluster.start_master(*number)?;
     }
 
-    world
+    test_cluster
         .cluster
         .wait_for_serving(lost[0], SETTLE_TIMEOUT)
         .await
-        .context("the lost ones are a quorum of the past")?;
-    let mark = world.dir.path().join("mark");
+        .context("the lost masters should form a quorum of the old cluster")?;
+    let mark = test_cluster.dir.path().join("mark");
     let command = shell_job("*", &format!("echo ran >> {}", mark.display()), 1_000);
-    let view = jobs::run(&mut world.cluster.client(lost[0]), &command, SETTLE_TIMEOUT).await?;
+    let view =
+        jobs::run(&mut test_cluster.cluster.client(lost[0]), &command, SETTLE_TIMEOUT).await?;
     ensure!(
         view.returns.is_empty() && view.missing.len() == 2,
         "minions obeyed lost masters: {view:?}"
@@ -289,25 +327,33 @@ async fn check_lost_masters_are_refused(
 
     // Once thawed, the survivor shows the lost masters the master list of the newer generation, and
     // they exit.
-    world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
+    test_cluster.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
 
     for number in lost {
-        let process =
-            world.cluster.fleet.masters[*number].process.as_mut().context("it was started")?;
-        let ending = process.wait(SETTLE_TIMEOUT).await.context("a lost master goes on")?;
-        ensure!(ending.status.code() == Some(77), "{:?}: {:?}", ending.status, ending.last_lines);
-        world.cluster.fleet.masters[*number].process = None;
+        let process = test_cluster.cluster.fleet.masters[*number]
+            .process
+            .as_mut()
+            .context("it was started")?;
+        let exit = process.wait(SETTLE_TIMEOUT).await.context("a lost master did not exit")?;
+
+        // Exit code 77 means permission denied.
+        ensure!(exit.status.code() == Some(77), "{:?}: {:?}", exit.status, exit.last_lines);
+        test_cluster.cluster.fleet.masters[*number].process = None;
     }
 
-    let status =
-        world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+    let status = test_cluster
+        .cluster
+        .client(survivor)
+        .get::<ClusterStatus>("/v1/cluster/status", "")
+        .await?
+        .value;
     ensure!(status.members.len() == 1 && status.quorum, "{status:?}");
     for number in lost {
-        std::fs::remove_dir_all(world.cluster.fleet.masters[*number].data())?;
+        std::fs::remove_dir_all(test_cluster.cluster.fleet.masters[*number].data())?;
     }
 
     let view = jobs::run(
-        &mut world.cluster.client(survivor),
+        &mut test_cluster.cluster.client(survivor),
         &jobs::for_all("test.ping", &[]),
         SETTLE_TIMEOUT,
     )

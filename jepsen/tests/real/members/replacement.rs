@@ -9,27 +9,30 @@ use std::path::Path;
 
 /// Restarts master `number` with one more line in its configuration.
 fn restart_with_config_line(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     number: usize,
     line: &str,
 ) -> anyhow::Result<()> {
-    world.kill_master(number)?;
-    let path = world.cluster.fleet.masters[number].config();
+    test_cluster.kill_master(number)?;
+    let path = test_cluster.cluster.fleet.masters[number].config();
     fs::write(&path, fs::read_to_string(&path)? + line + "\n")?;
-    world.start_master(number)
+    test_cluster.start_master(number)
 }
 
+/// Loses the master that publishes a `file_roots` directory to the cluster. Checks that the CLI
+/// reports the unpublished edits until another master is configured with the directory. `$LAB` is
+/// the test's directory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_a_lost_master_are_reported_until_another_master_takes_them_over()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
-    let shell = Shell::of(&world)?;
-    let file_roots = format!("file_roots: {{base: [{}/salt]}}", world.dir.path().display());
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let file_roots = format!("file_roots: {{base: [{}/salt]}}", test_cluster.dir.path().display());
     shell.run("mkdir $LAB/salt && echo first > $LAB/salt/motd")?;
-    restart_with_config_line(&mut world, 2, &file_roots)?;
+    restart_with_config_line(&mut test_cluster, 2, &file_roots)?;
     shell.retry("saltern files show motd | grep first")?;
 
-    world.kill_master(2)?;
+    test_cluster.kill_master(2)?;
     shell.run("echo second > $LAB/salt/motd")?;
 
     // While master-3 is down, the commands report that edits are not published.
@@ -48,7 +51,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     shell.retry("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
 
     // Configuring the directory on another master publishes the edit.
-    restart_with_config_line(&mut world, 1, &file_roots)?;
+    restart_with_config_line(&mut test_cluster, 1, &file_roots)?;
     shell.retry("saltern files show motd | grep second")?;
     shell.retry("saltern files update")?;
     Ok(())
@@ -56,9 +59,13 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
 
 /// Starts Prometheus on `address` with the shipped configuration, changing only the scrape targets
 /// and the interval.
-fn start_prometheus(world: &RealCluster, shell: &Shell, address: &str) -> anyhow::Result<Process> {
-    let lab = world.dir.path();
-    let fleet = &world.cluster.fleet;
+fn start_prometheus(
+    test_cluster: &RealCluster,
+    shell: &Shell,
+    address: &str,
+) -> anyhow::Result<Process> {
+    let lab = test_cluster.dir.path();
+    let fleet = &test_cluster.cluster.fleet;
     let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/deploy/prometheus");
 
     let mut config = fs::read_to_string(shipped.join("scrape.yaml"))?.replace("15s", "1s");
@@ -90,25 +97,25 @@ fn start_prometheus(world: &RealCluster, shell: &Shell, address: &str) -> anyhow
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_new_id()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         master_extra: SLOW_ELECTIONS.into(),
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
 
     // Give the third master a new id by rejoining it.
-    world.kill_master(2)?;
-    let program = world.cluster.fleet.binaries().master.clone();
-    let config = world.cluster.fleet.masters[2].config();
+    test_cluster.kill_master(2)?;
+    let program = test_cluster.cluster.fleet.binaries().master.clone();
+    let config = test_cluster.cluster.fleet.masters[2].config();
     shell.retry(&format!("{} rejoin --force -c {}", program.display(), config.display()))?;
-    world.start_master(2)?;
-    world.cluster.wait_for_voters(3).await?;
+    test_cluster.start_master(2)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
 
     // No other test uses the addresses of this cluster.
-    let address = format!("{}:9090", world.cluster.fleet.masters[0].address);
-    let _prometheus = start_prometheus(&world, &shell, &address)?;
+    let address = format!("{}:9090", test_cluster.cluster.fleet.masters[0].address);
+    let _prometheus = start_prometheus(&test_cluster, &shell, &address)?;
     let query = format!(
         "curl -sS --noproxy '*' http://{address}/api/v1/query --data-urlencode \
          'query=sum(up{{job=\"saltern\"}})'"

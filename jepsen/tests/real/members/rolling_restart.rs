@@ -27,37 +27,47 @@ const SWARM_MINIONS: usize = 60;
 /// The number of minions that are real processes.
 const REAL_MINIONS: usize = 3;
 
-/// The pause between two jobs of a stream. One job is always in progress at this rate, and a debug
-/// build on two cores keeps up.
+/// The pause between two job submissions of a background client. One job is always in progress at
+/// this rate, and a debug build on two cores keeps up.
 const JOB_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Drains and restarts each master in turn while jobs are submitted, and checks that every job runs
+/// exactly once.
+///
+/// Besides real minion processes, the test uses a swarm: many simulated minions in one process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_disturbs_no_job_of_a_constant_stream() -> anyhow::Result<()> {
+    // Have minions open their standby session, a spare connection to a second master, within a
+    // second.
     let minion_extra = "standby_delay_ms_max: 1000\n".to_owned();
-    let wish = RealClusterOptions {
+    let options = RealClusterOptions {
         masters: 3,
         minions: REAL_MINIONS,
         minion_extra: minion_extra.clone(),
         ..RealClusterOptions::default()
     };
-    let mut world = RealCluster::start_with(wish).await?;
-    let mut swarm = start_swarm(&world, minion_extra).await?;
+    let mut test_cluster = RealCluster::start_with(options).await?;
+    let mut swarm = start_swarm(&test_cluster, minion_extra).await?;
 
     // Start two streams of jobs: one for all minions, and one for the real minions.
     let stop = CancellationToken::new();
-    let stream =
-        tokio::spawn(submit_until_stopped(world.cluster.client_of(&[0, 1, 2]), stop.clone()));
-    let real_jobs = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
+    let stream = tokio::spawn(submit_until_stopped(
+        test_cluster.cluster.client_of(&[0, 1, 2]),
+        stop.clone(),
+    ));
+
+    // Each of these jobs runs for 0.3 seconds and records its executions.
+    let real_jobs = Burst::new(&test_cluster.dir.path().join("rolling"), 0.3)?;
     let real_stream = tokio::spawn(submit_for_real_minions(
         real_jobs,
-        world.cluster.client_of(&[1, 2, 0]),
+        test_cluster.cluster.client_of(&[1, 2, 0]),
         stop.clone(),
     ));
     let lost_before = swarm.figures().await?.lost;
 
     let clock = SystemClock::new();
     for number in 0..3 {
-        let took = drain_and_restart(&mut world, number, &clock)
+        let took = drain_and_restart(&mut test_cluster, number, &clock)
             .await
             .with_context(|| format!("master {}", number + 1))?;
         println!("master {} drained and ended within {:.1} s", number + 1, took.as_secs_f64());
@@ -75,19 +85,19 @@ async fn a_rolling_restart_disturbs_no_job_of_a_constant_stream() -> anyhow::Res
     );
     ensure!(submitted.len() >= 6 && real_jobs.submitted.len() >= 6, "there was no stream");
 
-    check_jobs_ran_once(&world, &mut swarm, &submitted).await?;
-    let figures = swarm.figures().await?;
+    check_jobs_ran_once(&test_cluster, &mut swarm, &submitted).await?;
+    let stats = swarm.figures().await?;
 
     // A draining master hands its minions over, so they should never be without a master. The count
     // is printed but not checked.
     println!(
         "{} times a minion of {SWARM_MINIONS} was without a master; {} dials",
-        figures.lost - lost_before,
-        figures.attempts
+        stats.lost - lost_before,
+        stats.attempts
     );
 
     // Each job of the real minions ran exactly once and succeeded.
-    let tally = world.settle(&real_jobs, &[0, 1, 2]).await?;
+    let tally = test_cluster.settle(&real_jobs, &[0, 1, 2]).await?;
     assert_exact(&tally, real_jobs.submitted.len() * REAL_MINIONS, "a rolling restart");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
@@ -103,32 +113,32 @@ async fn a_rolling_restart_disturbs_no_job_of_a_constant_stream() -> anyhow::Res
     Ok(())
 }
 
-/// Starts the swarm with the additional minion settings `extra`, accepts its keys, and waits until
-/// every simulated minion is ready and has a standby session.
-async fn start_swarm(world: &RealCluster, extra: String) -> anyhow::Result<Swarm> {
-    let fleet = &world.cluster.fleet;
+/// Starts the simulated minions with the additional settings `extra`, accepts their keys, and waits
+/// until each is ready and has a standby session with a second master.
+async fn start_swarm(test_cluster: &RealCluster, extra: String) -> anyhow::Result<Swarm> {
+    let fleet = &test_cluster.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: SWARM_MINIONS,
         workers: None,
-        dir: world.dir.path().join("swarm"),
+        dir: test_cluster.dir.path().join("swarm"),
         masters: fleet
             .masters
             .iter()
             .map(|master| format!("{}:{session}", master.address))
             .collect(),
-        ca_fingerprint: world.cluster.ca_fingerprint.clone(),
+        ca_fingerprint: test_cluster.cluster.ca_fingerprint.clone(),
         extra,
         per_second: SWARM_MINIONS,
     })?;
 
     swarm
-        .wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == SWARM_MINIONS)
+        .wait("every key to be pending", SETTLE_TIMEOUT, |stats| stats.pending == SWARM_MINIONS)
         .await?;
-    world.cluster.accept_all(0).await?;
-    let all_ready = |figures: &saltern_wire::testing::swarm::SwarmStats| {
-        figures.ready == SWARM_MINIONS && figures.standby == SWARM_MINIONS
+    test_cluster.cluster.accept_all(0).await?;
+    let all_ready = |stats: &saltern_wire::testing::swarm::SwarmStats| {
+        stats.ready == SWARM_MINIONS && stats.standby == SWARM_MINIONS
     };
     swarm.wait("every minion to work, with a second session", SETTLE_TIMEOUT, all_ready).await?;
     Ok(swarm)
@@ -150,8 +160,8 @@ async fn submit_until_stopped(
     Ok(submitted)
 }
 
-/// Submits jobs for the real minions until `stop` is cancelled, and returns the burst. These jobs
-/// record their starts on disk.
+/// Submits jobs for the real minion processes through `burst` until `stop` is cancelled. Returns
+/// `burst`, which tracks these jobs and the starts that they record on disk.
 async fn submit_for_real_minions(
     mut burst: Burst,
     mut client: saltern_client::Client,
@@ -168,14 +178,14 @@ async fn submit_for_real_minions(
 /// Drains, stops, starts and undrains the master with index `number`. Returns the time from the
 /// start of the drain until the master had exited.
 async fn drain_and_restart(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     number: usize,
     clock: &SystemClock,
 ) -> anyhow::Result<Duration> {
     let others = [(number + 1) % 3, (number + 2) % 3];
-    let name = world.cluster.fleet.masters[number].name.clone();
+    let name = test_cluster.cluster.fleet.masters[number].name.clone();
     let began = clock.monotonic();
-    let drained = run_cli(world, &others, &["cluster", "drain", &name, "--yes"]).await?;
+    let drained = run_cli(test_cluster, &others, &["cluster", "drain", &name, "--yes"]).await?;
     ensure!(drained.status.code() == Some(0), "{}", describe_output(&drained));
 
     // Stop the master only after all of its minions have moved.
@@ -186,22 +196,20 @@ async fn drain_and_restart(
         list.minions.iter().all(elsewhere)
     };
 
-    world.cluster.wait(others[0], "every minion to be elsewhere", "/v1/minions", all_moved).await?;
-    let process = world.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
+    test_cluster
+        .cluster
+        .wait(others[0], "every minion to be elsewhere", "/v1/minions", all_moved)
+        .await?;
+    let process = test_cluster.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
     process.terminate();
-    let ending = process.wait(SETTLE_TIMEOUT).await.context("it does not end")?;
-    ensure!(
-        ending.status.code() == Some(0),
-        "{:?}: {}",
-        ending.status,
-        ending.last_lines.join("\n")
-    );
+    let exit = process.wait(SETTLE_TIMEOUT).await.context("it does not end")?;
+    ensure!(exit.status.code() == Some(0), "{:?}: {}", exit.status, exit.last_lines.join("\n"));
 
     let took = clock.monotonic().saturating_sub(began);
-    world.cluster.fleet.masters[number].process = None;
-    world.start_master(number)?;
-    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
-    let undrained = run_cli(world, &others, &["cluster", "undrain", &name, "--yes"]).await?;
+    test_cluster.cluster.fleet.masters[number].process = None;
+    test_cluster.start_master(number)?;
+    test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    let undrained = run_cli(test_cluster, &others, &["cluster", "undrain", &name, "--yes"]).await?;
     ensure!(undrained.status.code() == Some(0), "{}", describe_output(&undrained));
 
     // The next master may be stopped only when the cluster can tolerate a failure again.
@@ -210,7 +218,7 @@ async fn drain_and_restart(
             && status.failure_tolerance >= 1
             && status.members.iter().all(|member| member.reachable)
     };
-    world
+    test_cluster
         .cluster
         .wait(others[0], "three masters to be there", "/v1/cluster/status", caught_up)
         .await?;
@@ -220,14 +228,14 @@ async fn drain_and_restart(
 /// Runs `saltern` against the given masters on a blocking thread, so that the streams of jobs
 /// continue meanwhile.
 async fn run_cli(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     masters: &[usize],
     arguments: &[&str],
 ) -> anyhow::Result<Output> {
-    let sockets = masters.iter().map(|number| world.cluster.fleet.masters[*number].socket());
+    let sockets = masters.iter().map(|number| test_cluster.cluster.fleet.masters[*number].socket());
     let servers: Vec<String> =
         sockets.map(|socket| format!("unix://{}", socket.display())).collect();
-    let program: PathBuf = world.cluster.fleet.binaries().cli.clone();
+    let program: PathBuf = test_cluster.cluster.fleet.binaries().cli.clone();
     let arguments: Arc<[String]> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let output = tokio::task::spawn_blocking(move || {
         Command::new(program)
@@ -242,7 +250,7 @@ async fn run_cli(
 /// Checks that every minion ran each submitted job exactly once and successfully, and that all
 /// masters hold the same returns.
 async fn check_jobs_ran_once(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     swarm: &mut Swarm,
     submitted: &[SubmittedJob],
 ) -> anyhow::Result<()> {
@@ -250,7 +258,8 @@ async fn check_jobs_ran_once(
         let mut first = None;
         for number in 0..3 {
             let view =
-                jobs::wait(&mut world.cluster.client(number), job.jid, SETTLE_TIMEOUT).await?;
+                jobs::wait(&mut test_cluster.cluster.client(number), job.jid, SETTLE_TIMEOUT)
+                    .await?;
             let missing: Vec<_> = view.missing.iter().take(3).collect();
             ensure!(
                 view.returns.len() == SWARM_MINIONS + REAL_MINIONS && missing.is_empty(),
@@ -268,11 +277,11 @@ async fn check_jobs_ran_once(
     }
 
     // The swarm's own counters show whether any job started twice.
-    let committed = |figures: &saltern_wire::testing::swarm::SwarmStats| figures.waiting == 0;
-    let figures = swarm.wait("every outcome to be committed", SETTLE_TIMEOUT, committed).await?;
-    ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
+    let committed = |stats: &saltern_wire::testing::swarm::SwarmStats| stats.waiting == 0;
+    let stats = swarm.wait("every outcome to be committed", SETTLE_TIMEOUT, committed).await?;
+    ensure!(stats.doubled == 0, "{} jobs began twice on a minion", stats.doubled);
 
     let expected_starts = (submitted.len() * SWARM_MINIONS) as u64;
-    ensure!(figures.jobs == expected_starts, "{} starts of {expected_starts}", figures.jobs);
+    ensure!(stats.jobs == expected_starts, "{} starts of {expected_starts}", stats.jobs);
     Ok(())
 }

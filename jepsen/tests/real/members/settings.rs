@@ -8,25 +8,25 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions, SLOW_ELECTIONS, even
 
 /// Kills master `number`, replaces `old` by `new` in its configuration, and starts it again.
 fn restart_with(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     number: usize,
     old: &str,
     new: &str,
 ) -> anyhow::Result<()> {
-    world.kill_master(number)?;
+    test_cluster.kill_master(number)?;
 
-    let path = world.cluster.fleet.masters[number].config();
+    let path = test_cluster.cluster.fleet.masters[number].config();
     let text = std::fs::read_to_string(&path)?;
     ensure!(text.contains(old), "{old:?} is not in {text}");
     std::fs::write(path, text.replace(old, new))?;
 
-    world.start_master(number)
+    test_cluster.start_master(number)
 }
 
 /// Waits until the log that master `number` has written since its last start contains `text`.
-async fn wait_for_log(world: &RealCluster, number: usize, text: &str) -> anyhow::Result<()> {
+async fn wait_for_log(test_cluster: &RealCluster, number: usize, text: &str) -> anyhow::Result<()> {
     eventually(async || {
-        let process = world.cluster.fleet.masters[number].process.as_ref();
+        let process = test_cluster.cluster.fleet.masters[number].process.as_ref();
         let log = process.map(|process| process.read_log()).unwrap_or_default();
         ensure!(log.contains(text), "the log lacks {text:?}:\n{log}");
         Ok(())
@@ -34,26 +34,29 @@ async fn wait_for_log(world: &RealCluster, number: usize, text: &str) -> anyhow:
     .await
 }
 
+/// Checks that `auto_accept: false` in the configuration file takes effect before a restarted
+/// master answers its first minion. `restart_with` replaces a text in the file and restarts the
+/// master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_dialling()
 -> anyhow::Result<()> {
-    let wish = RealClusterOptions {
+    let options = RealClusterOptions {
         masters: 1,
         minions: 1,
         master_extra: "auto_accept: true\n".into(),
         ..RealClusterOptions::default()
     };
 
-    let mut world = RealCluster::start_masters_only(wish).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&test_cluster)?;
     let findings = shell.run("saltern doctor --no-local || true")?;
 
     // The minion starts while the master is frozen, so it has had no chance to be accepted under
     // the old setting.
-    world.cluster.fleet.masters[0].process.iter().for_each(|master| master.freeze());
-    world.cluster.fleet.write_minion_config(0, &world.cluster.ca_fingerprint)?;
-    world.cluster.fleet.start_minion(0)?;
-    restart_with(&mut world, 0, "auto_accept: true", "auto_accept: false")?;
+    test_cluster.cluster.fleet.masters[0].process.iter().for_each(|master| master.freeze());
+    test_cluster.cluster.fleet.write_minion_config(0, &test_cluster.cluster.ca_fingerprint)?;
+    test_cluster.cluster.fleet.start_minion(0)?;
+    restart_with(&mut test_cluster, 0, "auto_accept: true", "auto_accept: false")?;
 
     shell.retry("saltern key list | grep minion-1")?;
     shell.check_output("saltern key list --state pending", 0, &["minion-1"])?;
@@ -61,7 +64,7 @@ async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_
 
     // The file also wins over a later command, at the next start.
     shell.run("saltern config set auto_accept true")?;
-    restart_with(&mut world, 0, "auto_accept: false", "auto_accept: false")?;
+    restart_with(&mut test_cluster, 0, "auto_accept: false", "auto_accept: false")?;
     shell.retry("saltern --consistent config get auto_accept | grep -i false")?;
     Ok(())
 }
@@ -69,61 +72,66 @@ async fn turning_auto_accept_off_in_the_file_keeps_out_a_minion_that_is_already_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_master_with_the_old_file_does_not_turn_auto_accept_back_on()
 -> anyhow::Result<()> {
-    let wish = RealClusterOptions {
+    let options = RealClusterOptions {
         masters: 3,
         master_extra: format!("{SLOW_ELECTIONS}auto_accept: true\n"),
         ..RealClusterOptions::default()
     };
-    let mut world = RealCluster::start_masters_only(wish).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&test_cluster)?;
     shell.retry("saltern config set auto_accept false")?;
 
-    world.kill_master(2)?;
+    test_cluster.kill_master(2)?;
     shell.retry("saltern cluster remove master-3 --yes")?;
-    std::fs::remove_dir_all(world.cluster.fleet.masters[2].data())?;
-    let token = world.cluster.join_token(1).await?;
-    world.cluster.fleet.join(2, &token)?;
-    world.start_master(2)?;
+    std::fs::remove_dir_all(test_cluster.cluster.fleet.masters[2].data())?;
+    let token = test_cluster.cluster.join_token(1).await?;
+    test_cluster.cluster.fleet.join(2, &token)?;
+    test_cluster.start_master(2)?;
 
-    wait_for_log(&world, 2, "has `auto_accept: true`, but the cluster's setting is false").await?;
+    wait_for_log(&test_cluster, 2, "has `auto_accept: true`, but the cluster's setting is false")
+        .await?;
     shell.retry("saltern --consistent config get auto_accept | grep -i false")?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_value_does_not_hold_back_the_other_edits() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         ..RealClusterOptions::default()
     })
     .await?;
 
-    restart_with(&mut world, 0, "profile: lan", "preferred_region: mars\nprofile: auto")?;
+    restart_with(&mut test_cluster, 0, "profile: lan", "preferred_region: mars\nprofile: auto")?;
 
-    Shell::of(&world)?.retry("saltern config get profile | grep auto")?;
+    Shell::of(&test_cluster)?.retry("saltern config get profile | grep auto")?;
     Ok(())
 }
 
+/// Checks how a cluster-wide setting in a master's file interacts with `saltern config set`.
+///
+/// `restart_with` replaces its first text with its second in the file of the master with the given
+/// index, and restarts that master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_is_reported()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
+    let shell = Shell::of(&test_cluster)?;
 
     // An edit of one master's file changes the cluster's setting, and is audited.
-    restart_with(&mut world, 2, "region:", "keep_jobs_seconds: 604800\nregion:")?;
-    wait_for_log(&world, 2, "changed a cluster setting").await?;
+    restart_with(&mut test_cluster, 2, "region:", "keep_jobs_seconds: 604800\nregion:")?;
+    wait_for_log(&test_cluster, 2, "changed a cluster setting").await?;
     shell.retry("saltern config get keep_jobs_seconds | grep 604800")?;
     shell.retry("saltern audit | grep 'keep_jobs_seconds = 604800'")?;
 
     // A later command overrides the file, even after a restart with the file unchanged.
     shell.retry("saltern config set keep_jobs_seconds 3600")?;
-    restart_with(&mut world, 2, "region:", "region:")?;
+    restart_with(&mut test_cluster, 2, "region:", "region:")?;
 
     // The third master logs that its file is overridden, and the first master reports it too.
     let overridden =
         "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
-    wait_for_log(&world, 2, overridden).await?;
+    wait_for_log(&test_cluster, 2, overridden).await?;
     shell.retry("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
     shell.check_output(
         "saltern doctor --no-local",
@@ -133,15 +141,18 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
     shell.check_output("saltern cluster status", 0, &[overridden])?;
 
     // A value that does not suit the cluster is reported, and the master keeps running.
-    restart_with(&mut world, 2, "keep_jobs_seconds: 604800", "preferred_region: mars")?;
-    wait_for_log(&world, 2, "no master is in the region \"mars\"").await?;
+    restart_with(&mut test_cluster, 2, "keep_jobs_seconds: 604800", "preferred_region: mars")?;
+    wait_for_log(&test_cluster, 2, "no master is in the region \"mars\"").await?;
     shell.retry("saltern doctor --no-local | grep preferred_region")?;
     Ok(())
 }
 
+/// Checks that a master that cannot write its backups or its audit log suggests the
+/// `ReadWritePaths=` line for its systemd unit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd()
 -> anyhow::Result<()> {
+    // Run this test again as root in new user and mount namespaces (`-rm`), so that it can mount.
     if !namespace::is_inside() {
         let name = "members::settings::a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_for_systemd";
         return namespace::run_inside("-rm", name);
@@ -164,13 +175,13 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
     );
 
     let master_extra = format!("backup_dir: {path}/backups\naudit_file: {path}/audit.log\n");
-    let world = RealCluster::start_masters_only(RealClusterOptions {
+    let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
     shell.run("saltern config set job_ttl_ms 70000")?;
 
     shell.retry("saltern doctor --no-local | grep 'the last backup failed'")?;
@@ -179,7 +190,7 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
         1,
         &[&format!("`ReadWritePaths={path}/backups`")],
     )?;
-    wait_for_log(&world, 0, &format!("`ReadWritePaths={path}`")).await?;
+    wait_for_log(&test_cluster, 0, &format!("`ReadWritePaths={path}`")).await?;
     mount(&["umount"])?;
     Ok(())
 }

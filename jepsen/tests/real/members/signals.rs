@@ -7,12 +7,13 @@ use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
 use std::time::Duration;
 
-/// The message that a master logs just before it restarts with another timing profile.
+/// The message that a master logs just before it restarts with another timing profile (a set of
+/// Raft timeouts).
 const RESTARTING: &str = "the cluster has another profile";
 
 /// Returns the process of the running master with index `number`.
-fn master(world: &mut RealCluster, number: usize) -> anyhow::Result<&mut Process> {
-    world.cluster.fleet.masters[number].process.as_mut().context("the master is not running")
+fn master(test_cluster: &mut RealCluster, number: usize) -> anyhow::Result<&mut Process> {
+    test_cluster.cluster.fleet.masters[number].process.as_mut().context("the master is not running")
 }
 
 /// Waits until `process` has logged `text`. Polls without sleeping, so that the caller can react at
@@ -30,14 +31,14 @@ async fn watch_log(process: &Process, text: &str) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_stops_a_master_that_is_restarting_for_another_profile() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         ..RealClusterOptions::default()
     })
     .await?;
-    Shell::of(&world)?.run("saltern config set profile metro")?;
+    Shell::of(&test_cluster)?.run("saltern config set profile metro")?;
 
-    let master = master(&mut world, 0)?;
+    let master = master(&mut test_cluster, 0)?;
     watch_log(master, RESTARTING).await?;
     master.terminate();
 
@@ -49,9 +50,11 @@ async fn sigterm_stops_a_master_that_is_restarting_for_another_profile() -> anyh
     Ok(())
 }
 
+/// Checks that masters log no "raft stopped" error when they restart for a new timing profile, the
+/// named set of Raft timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         ..RealClusterOptions::default()
     })
@@ -61,7 +64,7 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     // master a stream of requests.
     let mut writers = tokio::task::JoinSet::new();
     for number in (0..3).cycle().take(12) {
-        let mut client = world.cluster.client(number);
+        let mut client = test_cluster.cluster.client(number);
         writers.spawn(async move {
             for value in 60_000..70_000 {
                 let _ = client.put::<_, Value>("/v1/config/job_ttl_ms", &Value::from(value)).await;
@@ -71,10 +74,10 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     }
 
     // Changing the profile makes every master restart.
-    Shell::of(&world)?.retry("saltern config set profile geo")?;
+    Shell::of(&test_cluster)?.retry("saltern config set profile geo")?;
 
     for number in 0..3 {
-        let master = master(&mut world, number)?;
+        let master = master(&mut test_cluster, number)?;
         let has_restarted = |log: &str| log.matches("this master is running").count() >= 2;
         eventually(async || {
             has_restarted(&master.read_log()).then_some(()).context("no restart yet")
@@ -92,9 +95,9 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigusr1_and_sigusr2_are_logged_and_stop_no_process() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
-    let fleet = &world.cluster.fleet;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let fleet = &test_cluster.cluster.fleet;
 
     for process in [&fleet.masters[0].process, &fleet.minions[0].process].into_iter().flatten() {
         shell.run(&format!("kill -USR1 {0} && kill -USR2 {0}", process.id()))?;

@@ -33,6 +33,8 @@ fn assert_refused(output: &Output, code: i32, parts: &[&str]) {
     }
 }
 
+/// Checks that a master refuses an invalid configuration with exit code 78 (configuration error),
+/// and creates no data directory.
 #[test]
 fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -41,6 +43,7 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
     let root_key = dir.path().join("root.key").display().to_string();
     let init = ["init", "--root-key", &root_key];
 
+    // Each case is an invalid line and the texts that the error message must contain.
     let cases = [
         ("interfase: 127.0.0.1\n", vec!["interfase", "master.yaml"]),
         ("interface: not-an-address\n", vec!["not-an-address", "master.yaml"]),
@@ -66,18 +69,20 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
     assert!(!data.exists(), "run left a data directory");
 }
 
+/// Checks that a master names the resource that is in use. It exits with 75 (temporary failure) for
+/// its data directory, and with 78 (configuration error) for a port.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         ..RealClusterOptions::default()
     })
     .await?;
-    let dir = world.cluster.fleet.masters[0].dir.clone();
+    let dir = test_cluster.cluster.fleet.masters[0].dir.clone();
     let running = std::fs::read_to_string(dir.join("master.yaml"))?;
 
     // Start a second master on the same data directory, with other ports.
-    let ports = world.cluster.fleet.ports();
+    let ports = test_cluster.cluster.fleet.ports();
     let mut moved = running.clone();
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         moved = moved.replace(&format!("_port: {port}\n"), &format!("_port: {}\n", port + 300));
@@ -86,26 +91,28 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     let second = dir.join("second.yaml");
     std::fs::write(&second, moved.replace("master.sock", "second.sock"))?;
     assert_refused(&run_master(&["run"], &second), 75, &["data", "in use"]);
-    assert!(world.cluster.fleet.first_dead().is_none(), "the first master goes on");
+    assert!(test_cluster.cluster.fleet.first_dead().is_none(), "the first master goes on");
 
     // Stop the first master, then occupy each of its ports in turn and try to start it.
-    let address = world.cluster.fleet.masters[0].address;
-    world.kill_master(0)?;
+    let address = test_cluster.cluster.fleet.masters[0].address;
+    test_cluster.kill_master(0)?;
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
         let taken = TcpListener::bind((address, port))?;
         assert_refused(&run_master(&["run"], &dir.join("master.yaml")), 78, &[&port.to_string()]);
         drop(taken);
     }
 
-    world.start_master(0)?;
-    world.cluster.wait_for_voters(1).await?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_voters(1).await?;
     Ok(())
 }
 
+/// Checks that a master exits with 78 (configuration error) if its address, ports, region or zone
+/// differ from its entry in the cluster's signed master list, and that `rejoin` applies the change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         ..RealClusterOptions::default()
     })
@@ -114,7 +121,8 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     // The suggested remedy depends on the peers in the master's stored master list, so wait until
     // that list is up to date.
     eventually(async || {
-        let credentials = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
+        let credentials =
+            Credentials::load(&SystemDisk, &test_cluster.cluster.fleet.masters[2].data())?;
         let masters = credentials.master_list.verify(&credentials.ca)?.masters.clone();
         anyhow::ensure!(
             masters.iter().all(|master| master.state == MasterState::Active),
@@ -123,11 +131,11 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
         Ok(())
     })
     .await?;
-    world.kill_master(2)?;
+    test_cluster.kill_master(2)?;
 
     // Each setting that differs from the master list is refused, with the advice to rejoin.
-    let config = world.cluster.fleet.masters[2].config();
-    let address = world.cluster.fleet.masters[2].address;
+    let config = test_cluster.cluster.fleet.masters[2].config();
+    let address = test_cluster.cluster.fleet.masters[2].address;
     let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();
     for (flag, value, key) in [
         ("--interface", moved.as_str(), "`advertise: "),
@@ -149,8 +157,8 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     let rejoined = run_master(&["rejoin", "--force"], &config);
     assert!(rejoined.status.success(), "{}", describe_output(&rejoined));
 
-    world.start_master(2)?;
-    world.cluster.wait_for_voters(3).await?;
+    test_cluster.start_master(2)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
 
     let has_moved = |status: &ClusterStatus| {
         status
@@ -159,21 +167,24 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
             .any(|member| member.zone == "cellar" && member.endpoints.session.host() == moved)
     };
 
-    world.cluster.wait(0, "the new address and zone", "/v1/cluster/status", has_moved).await?;
+    test_cluster
+        .cluster
+        .wait(0, "the new address and zone", "/v1/cluster/status", has_moved)
+        .await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sent_to_rejoin()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         ..RealClusterOptions::default()
     })
     .await?;
-    world.kill_master(0)?;
+    test_cluster.kill_master(0)?;
 
-    let config = world.cluster.fleet.masters[0].config();
+    let config = test_cluster.cluster.fleet.masters[0].config();
     for command in [&["run"][..], &["rejoin", "--force"], &["recover", "plan"]] {
         let refused = run_master(&[command, &["--id", "m2"]].concat(), &config);
         assert_refused(
@@ -189,6 +200,6 @@ async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sen
         &["cellar", "join a new master"],
     );
 
-    world.start_master(0)?;
-    Ok(world.cluster.wait_for_voters(1).await?)
+    test_cluster.start_master(0)?;
+    Ok(test_cluster.cluster.wait_for_voters(1).await?)
 }

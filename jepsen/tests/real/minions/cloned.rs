@@ -22,9 +22,9 @@ async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -
 /// clone. A real copy must be reported, and its jobs must wait until an operator accepts the key
 /// again.
 async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
-    let mut world = RealCluster::start(masters, 1).await?;
-    let shell = Shell::of(&world)?;
-    let fleet = &mut world.cluster.fleet;
+    let mut test_cluster = RealCluster::start(masters, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let fleet = &mut test_cluster.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
     let config = fleet.minions[0].config().display().to_string();
     let program = fleet.binaries().minion.clone();
@@ -65,7 +65,7 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
     {
         let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
         let poll = async {
-            while !crate::security::permissions::raw_http_request(&world, &head, "")
+            while !crate::security::permissions::raw_http_request(&test_cluster, &head, "")
                 .await?
                 .contains(part)
             {}

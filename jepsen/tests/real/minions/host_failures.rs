@@ -6,8 +6,12 @@ use crate::support::shell::Shell;
 use anyhow::Context;
 use saltern_jepsen::real::RealCluster;
 
+/// Checks that a minion reports a full, read-only or damaged data directory, and recovers from
+/// each. The minion keeps some disk space in reserve, so that it can still run a job that frees the
+/// disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::Result<()> {
+    // Run this test again as root in new user and mount namespaces (`-rm`), so that it can mount.
     if !namespace::is_inside() {
         return namespace::run_inside(
             "-rm",
@@ -15,11 +19,11 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
         );
     }
 
-    let mut world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
 
     // Move the minion's data directory to a small file system.
-    let fleet = &mut world.cluster.fleet;
+    let fleet = &mut test_cluster.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run(&format!(
@@ -85,9 +89,13 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     Ok(())
 }
 
+/// Checks that a minion never takes `localhost` as its id, and keeps its id if it starts before the
+/// host name is set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none()
 -> anyhow::Result<()> {
+    // Run this test again as root in new user and UTS namespaces (`-ru`), so that it can change the
+    // host name.
     if !namespace::is_inside() {
         return namespace::run_inside(
             "-ru",
@@ -95,14 +103,15 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
         );
     }
 
-    let mut world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
-    let fleet = &mut world.cluster.fleet;
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let fleet = &mut test_cluster.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
     let config = fleet.minions[0].config().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
 
-    // A new minion refuses to start with the id `localhost`, whether detected or configured.
+    // A new minion refuses to start with the id `localhost`. It exits with 75 (temporary failure)
+    // if the id was detected, and with 78 (configuration error) if it was configured.
     shell.run(&format!(
         "sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"
     ))?;

@@ -22,9 +22,9 @@ use std::time::Duration;
 /// The process that dies, and the moment at which it dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum KillMode {
-    /// The agent aborts at the named fault point.
+    /// The minion's main process (the agent) aborts at the named fault-injection point.
     Agent(&'static str),
-    /// The supervisor aborts at the named fault point.
+    /// The process that supervises the job aborts at the named fault-injection point.
     Supervisor(&'static str),
     /// The test kills the agent while the job runs.
     AgentByPid,
@@ -80,30 +80,33 @@ const ALL_KILLED: &str = "all-killed";
 /// For each round, whether the masters are reachable when the killed minions restart.
 const ROUNDS: [bool; 3] = [true, false, true];
 
+/// Kills minions at each step of a job, one minion for each entry of `KILL_CASES`. Checks that no
+/// job runs twice and that all masters agree on its outcome. The jobs record their runs in the
+/// directory `marks`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_everywhere()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: KILL_CASES.len(),
         ..RealClusterOptions::default()
     })
     .await?;
     for (round, reachable) in ROUNDS.into_iter().enumerate() {
-        let marks = world.dir.path().join(format!("round-{round}"));
+        let marks = test_cluster.dir.path().join(format!("round-{round}"));
         std::fs::create_dir(&marks)?;
-        let jobs = submit_all(&world, &marks).await?;
-        for (number, death) in KILL_CASES.iter().enumerate() {
-            kill_or_await_abort(&mut world, number, death.mode, jobs[number].jid, &marks)
+        let jobs = submit_all(&test_cluster, &marks).await?;
+        for (number, case) in KILL_CASES.iter().enumerate() {
+            kill_or_await_abort(&mut test_cluster, number, case.mode, jobs[number].jid, &marks)
                 .await
-                .with_context(|| format!("round {round}, {:?}", death.mode))?;
+                .with_context(|| format!("round {round}, {:?}", case.mode))?;
         }
 
         // Release the jobs that still run, and restart the dead minions. In some rounds the masters
         // are frozen meanwhile.
         std::fs::write(marks.join(ALL_KILLED), "")?;
         if !reachable {
-            world
+            test_cluster
                 .cluster
                 .fleet
                 .masters
@@ -112,8 +115,8 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
         }
 
         for number in 0..KILL_CASES.len() {
-            if world.cluster.fleet.minions[number].process.is_none() {
-                world.cluster.fleet.start_minion(number)?;
+            if test_cluster.cluster.fleet.minions[number].process.is_none() {
+                test_cluster.cluster.fleet.start_minion(number)?;
             }
         }
 
@@ -121,7 +124,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
             // Wait long enough for every minion to read its data directory and fail to connect.
             tokio::time::sleep(Duration::from_millis(1_500)).await;
 
-            world
+            test_cluster
                 .cluster
                 .fleet
                 .masters
@@ -130,7 +133,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
         }
 
         check_outcomes(
-            &world,
+            &test_cluster,
             &jobs,
             &marks,
             &format!("round {round}, masters reachable: {reachable}"),
@@ -139,7 +142,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
     }
 
     // No minion may have sent two different outcomes for one job.
-    for minion in &world.cluster.fleet.minions {
+    for minion in &test_cluster.cluster.fleet.minions {
         let log = std::fs::read_to_string(minion.dir.join("log"))?;
         ensure!(
             !log.contains("another outcome of this job was committed"),
@@ -151,15 +154,15 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
     Ok(())
 }
 
-/// Arms each minion's fault point, if its case has one, and submits one job for each minion. The
-/// jobs record their runs in the directory `marks`.
-async fn submit_all(world: &RealCluster, marks: &Path) -> anyhow::Result<Vec<SubmittedJob>> {
+/// Submits one job for each minion, after arming the injected crash that the minion's test case
+/// calls for, if any. The jobs record their runs in the directory `marks`.
+async fn submit_all(test_cluster: &RealCluster, marks: &Path) -> anyhow::Result<Vec<SubmittedJob>> {
     let mut submitted = Vec::new();
-    let mut client = world.cluster.client_of(&[0, 1, 2]);
-    for (number, death) in KILL_CASES.iter().enumerate() {
-        let work = match death.mode {
+    let mut client = test_cluster.cluster.client_of(&[0, 1, 2]);
+    for (number, case) in KILL_CASES.iter().enumerate() {
+        let work = match case.mode {
             KillMode::Agent(point) | KillMode::Supervisor(point) => {
-                world.faults_of_minion(number).arm(&format!("{point}=abort"))?;
+                test_cluster.faults_of_minion(number).arm(&format!("{point}=abort"))?;
                 "true".to_owned()
             }
             KillMode::AgentByPid | KillMode::SupervisorByPid | KillMode::BothByPid => {
@@ -172,7 +175,7 @@ async fn submit_all(world: &RealCluster, marks: &Path) -> anyhow::Result<Vec<Sub
 
         let mark = run_log_of(marks, number);
         let script = format!("echo run >> {}; {work}; echo done", mark.display());
-        let id = &world.cluster.fleet.minions[number].id;
+        let id = &test_cluster.cluster.fleet.minions[number].id;
         let job = jobs::job(TargetKind::List, id, "cmd.run", &[script.into()]);
         submitted.push(jobs::submit(&mut client, &job).await?);
     }
@@ -185,16 +188,20 @@ fn run_log_of(marks: &Path, number: usize) -> PathBuf {
     marks.join(format!("minion-{number}"))
 }
 
-/// Waits until the process of minion `number` has aborted at its fault point, or kills it once the
-/// job `jid` has started. If the agent is dead afterwards, the minion's `process` is `None`.
+/// Brings about the death that `mode` describes on minion `number`. If the minion's main process is
+/// dead afterwards, its `process` field is `None`.
+///
+/// The agent is the minion's main process, and a supervisor is the child process that runs one job.
+/// `Agent` and `Supervisor` wait for an injected abort. The `…ByPid` modes kill the process once
+/// the job `jid` has recorded its start in the directory `marks`.
 async fn kill_or_await_abort(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     number: usize,
     mode: KillMode,
     jid: JobId,
     marks: &Path,
 ) -> anyhow::Result<()> {
-    let minion = &mut world.cluster.fleet.minions[number];
+    let minion = &mut test_cluster.cluster.fleet.minions[number];
     match mode {
         KillMode::Agent(_) => {
             let process = &mut minion.process;
@@ -235,6 +242,7 @@ async fn kill_or_await_abort(
                     )?;
                 }
                 KillMode::BothByPid => {
+                    // Dropping the handle kills the agent.
                     minion.process = None;
                     ensure!(kill_all_of(&minion.dir) > 0, "the supervisor and its job ran");
                 }
@@ -248,7 +256,7 @@ async fn kill_or_await_abort(
     Ok(())
 }
 
-/// Polls `probe` until it returns a value. Returns `None` if `SETTLE` elapses first.
+/// Polls `probe` until it returns a value. Returns `None` if [`SETTLE_TIMEOUT`] elapses first.
 async fn poll_until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let poll = async {
         loop {
@@ -264,16 +272,16 @@ async fn poll_until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
 /// Checks that each job has the same single outcome on every master, and that the outcome and the
 /// number of runs are acceptable for its test case.
 async fn check_outcomes(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     submitted: &[SubmittedJob],
     marks: &Path,
     context: &str,
 ) -> anyhow::Result<()> {
-    for ((number, death), job) in KILL_CASES.iter().enumerate().zip(submitted) {
-        let context = format!("{context}, {:?}", death.mode);
+    for ((number, case), job) in KILL_CASES.iter().enumerate().zip(submitted) {
+        let context = format!("{context}, {:?}", case.mode);
         let mut first = None;
         for master in 0..3 {
-            let mut client = world.cluster.client(master);
+            let mut client = test_cluster.cluster.client(master);
             let view = jobs::wait(&mut client, job.jid, SETTLE_TIMEOUT).await?;
             ensure!(
                 view.summary.state == JobState::Done,
@@ -295,7 +303,7 @@ async fn check_outcomes(
             );
 
             let outcome = view.returns.values().next().context("one")?;
-            ensure!(death.outcomes.contains(&outcome.state), "{context}: {outcome:?}");
+            ensure!(case.outcomes.contains(&outcome.state), "{context}: {outcome:?}");
             ensure!(
                 outcome.state != Failed && !outcome.value.is_null(),
                 "{context}: without a reason: {outcome:?}"
@@ -304,7 +312,7 @@ async fn check_outcomes(
 
         let runs =
             std::fs::read_to_string(run_log_of(marks, number)).unwrap_or_default().lines().count();
-        ensure!(death.runs.contains(&runs), "{context}: ran {runs} times");
+        ensure!(case.runs.contains(&runs), "{context}: ran {runs} times");
     }
 
     Ok(())

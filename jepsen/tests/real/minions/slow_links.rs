@@ -13,8 +13,8 @@ fn run_inside(name: &str) -> anyhow::Result<()> {
     namespace::run_inside("-mn", &format!("minions::slow_links::{name}"))
 }
 
-/// Starts two masters, so that the minion has a standby session, and puts the minion behind the
-/// slow link.
+/// Starts two masters, so that the minion has a standby session with the second, and connects the
+/// minion through [`SLOW_LINK`].
 async fn slow_testbed() -> anyhow::Result<Testbed> {
     let mut testbed = Testbed::start(2, "", "").await?;
     testbed.connect_through(SLOW_LINK).await?;
@@ -99,8 +99,11 @@ async fn every_connection_uses_bbr_although_its_route_says_cubic() -> anyhow::Re
     Ok(())
 }
 
+/// Configures a TCP congestion control algorithm named `absent`, which the kernel refuses. Masters
+/// and minions must keep working and report the refusal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::Result<()> {
+    // Run this test again in its own namespaces.
     if !namespace::is_inside() {
         return run_inside("a_refused_algorithm_is_logged_once_and_reported_by_doctor");
     }

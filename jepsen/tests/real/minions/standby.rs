@@ -19,10 +19,11 @@ use std::time::Duration;
 /// The number of minions: on average three for each master.
 const MINIONS: usize = 9;
 
-/// The duration of each job, in seconds. The fault or move happens while a job runs.
+/// The duration of each job, in seconds. While a job runs, the test makes a master fail or moves
+/// minions to another master.
 const JOB_SECONDS: f64 = 2.0;
 
-/// The number of jobs that are submitted right after the fault.
+/// The number of jobs that are submitted right after a master is killed or frozen.
 const JOBS: usize = 4;
 
 /// Starts a test cluster whose minions open their standby session within half a second.
@@ -40,10 +41,10 @@ async fn start_cluster() -> anyhow::Result<RealCluster> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn minions_fail_over_to_their_standby_session_when_their_master_dies_or_freezes()
 -> anyhow::Result<()> {
-    let mut world = start_cluster().await?;
-    world.wait_for_standby_sessions(MINIONS).await?;
+    let mut test_cluster = start_cluster().await?;
+    test_cluster.wait_for_standby_sessions(MINIONS).await?;
     for fault in [Fault::Killed, Fault::Frozen] {
-        check_failover(&mut world, fault).await.with_context(|| format!("{fault:?}"))?;
+        check_failover(&mut test_cluster, fault).await.with_context(|| format!("{fault:?}"))?;
     }
     Ok(())
 }
@@ -57,45 +58,49 @@ enum Fault {
 
 /// Applies `fault` to one master while jobs run, and checks that its minions fail over and that
 /// every job runs exactly once. Brings the master back afterwards.
-async fn check_failover(world: &mut RealCluster, fault: Fault) -> anyhow::Result<()> {
+///
+/// A standby session is a minion's spare connection to a second master. A burst is a series of jobs
+/// whose executions are counted.
+async fn check_failover(test_cluster: &mut RealCluster, fault: Fault) -> anyhow::Result<()> {
     let number = match fault {
-        Fault::Killed => busiest_master(world).await?,
+        Fault::Killed => busiest_master(test_cluster).await?,
         // Freezing the leader is the hard case: the others must elect a new one before they can
         // admit a minion.
-        Fault::Frozen => world.leader(0).await?,
+        Fault::Frozen => test_cluster.leader(0).await?,
     };
     let others = others_of(number);
-    let name = world.cluster.fleet.masters[number].name.clone();
+    let name = test_cluster.cluster.fleet.masters[number].name.clone();
 
     // Move three minions to the chosen master, so that it surely has some. First wait until all
     // minions are listed, which takes a few seconds on a master that has just started.
     let known =
         |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
-    world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
-    let output = world.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
+    test_cluster.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
+    let output =
+        test_cluster.saltern(&others, &["minion", "move", "minion-[1-3]", "--to", &name])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    world.wait_for_standby_sessions(MINIONS).await?;
-    let orphans = attached_to(world, number, others[0]).await?;
-    let failovers = count_moves(world, &others, "lost")?;
+    test_cluster.wait_for_standby_sessions(MINIONS).await?;
+    let orphans = attached_to(test_cluster, number, others[0]).await?;
+    let failovers = count_moves(test_cluster, &others, "lost")?;
 
     // Apply the fault while a job runs on every minion, then submit more jobs.
-    let mut burst = world.burst(&format!("{fault:?}"), JOB_SECONDS)?;
-    let mut client = world.cluster.client_of(&others);
+    let mut burst = test_cluster.burst(&format!("{fault:?}"), JOB_SECONDS)?;
+    let mut client = test_cluster.cluster.client_of(&others);
     burst.submit(&mut client).await?;
     wait_for_starts(&burst).await?;
     let began = SystemClock::new();
     match fault {
-        Fault::Killed => world.kill_master(number)?,
-        Fault::Frozen => process_of(world, number)?.freeze(),
+        Fault::Killed => test_cluster.kill_master(number)?,
+        Fault::Frozen => process_of(test_cluster, number)?.freeze(),
     }
 
     for _ in 0..JOBS {
-        submit_with_retries(&mut burst, world, &others, &began).await?;
+        submit_with_retries(&mut burst, test_cluster, &others, &began).await?;
     }
 
     // Every minion of the failed master must have moved to another one.
-    let times = wait_for_failover(world, &burst, number, &began).await?;
+    let times = wait_for_failover(test_cluster, &burst, number, &began).await?;
     let orphan_times: Vec<Duration> = times
         .iter()
         .filter(|(minion, _)| orphans.contains(minion))
@@ -107,59 +112,63 @@ async fn check_failover(world: &mut RealCluster, fault: Fault) -> anyhow::Result
         orphan_times.len(),
         secs(slowest)
     );
-    let failovers = count_moves(world, &others, "lost")? - failovers;
+    let failovers = count_moves(test_cluster, &others, "lost")? - failovers;
     ensure!(
         failovers >= orphans.len() as f64,
-        "only {failovers} of {} came for a lost master",
+        "only {failovers} of {} minions failed over",
         orphans.len()
     );
 
     // Bring the master back. If it was frozen, some minions must have learned of that from the
     // other masters, before their own timeout.
     match fault {
-        Fault::Killed => world.start_master(number)?,
+        Fault::Killed => test_cluster.start_master(number)?,
         Fault::Frozen => {
-            let notified = world.cluster.fleet.minions.iter().filter(|minion| {
+            let notified = test_cluster.cluster.fleet.minions.iter().filter(|minion| {
                 let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
                 log.contains("other masters report this master as down")
             });
             let notified = notified.count();
             println!("{notified} minions were told by others");
-            ensure!(notified > 0, "no minion was told: they all noticed by themselves");
-            process_of(world, number)?.thaw();
+            ensure!(notified > 0, "no minion learned of the freeze from another master");
+            process_of(test_cluster, number)?.thaw();
         }
     }
 
     // Every job ran exactly once on every minion.
-    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
-    let tally = world.settle(&burst, &[others[0], others[1], number]).await?;
+    test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    let tally = test_cluster.settle(&burst, &[others[0], others[1], number]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, &format!("{fault:?}"));
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
     let starts = burst.starts();
     ensure!(starts.len() == burst.submitted.len() * MINIONS, "{} starts on the disk", starts.len());
-    world.wait_for_standby_sessions(MINIONS).await
+    test_cluster.wait_for_standby_sessions(MINIONS).await
 }
 
+/// Checks `saltern minion move` while a burst (a series of jobs whose executions are counted) is
+/// running. Each minion starts with a standby session, a spare connection to a second master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why()
 -> anyhow::Result<()> {
-    let mut world = start_cluster().await?;
-    world.wait_for_standby_sessions(MINIONS).await?;
-    let number = busiest_master(&world).await?;
+    let mut test_cluster = start_cluster().await?;
+    test_cluster.wait_for_standby_sessions(MINIONS).await?;
+    let number = busiest_master(&test_cluster).await?;
     let others = others_of(number);
-    let name =
-        |world: &RealCluster, number: usize| world.cluster.fleet.masters[number].name.clone();
-    let to = name(&world, number);
-    let third = name(&world, others[0]);
-    let mut burst = world.burst("moved", JOB_SECONDS)?;
-    burst.submit(&mut world.cluster.client(0)).await?;
+    let name = |test_cluster: &RealCluster, number: usize| {
+        test_cluster.cluster.fleet.masters[number].name.clone()
+    };
+    let destination = name(&test_cluster, number);
+    let third = name(&test_cluster, others[0]);
+    let mut burst = test_cluster.burst("moved", JOB_SECONDS)?;
+    burst.submit(&mut test_cluster.cluster.client(0)).await?;
     wait_for_starts(&burst).await?;
-    let mut events = world.cluster.client(number).events("/v1/events", "", None).await?;
+    let mut events = test_cluster.cluster.client(number).events("/v1/events", "", None).await?;
 
     // Move all minions to one master, including those that are already there.
-    let already_there = attached_to(&world, number, number).await?.len();
-    let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
+    let already_there = attached_to(&test_cluster, number, number).await?.len();
+    let output =
+        test_cluster.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &destination])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -172,12 +181,15 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     );
 
     let all_there = |list: &MinionList| {
-        list.minions
-            .iter()
-            .all(|view| view.presence == Presence::Connected && view.master.as_ref() == Some(&to))
+        list.minions.iter().all(|view| {
+            view.presence == Presence::Connected && view.master.as_ref() == Some(&destination)
+        })
     };
     for observer in 0..3 {
-        world.cluster.wait(observer, "all minions to be there", "/v1/minions", all_there).await?;
+        test_cluster
+            .cluster
+            .wait(observer, "all minions to be there", "/v1/minions", all_there)
+            .await?;
     }
 
     // The move is published as an event.
@@ -191,12 +203,12 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     };
 
     let event = tokio::time::timeout(SETTLE_TIMEOUT, moved).await??;
-    ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
+    ensure!(event["data"]["minions"][0]["to"] == destination.as_str(), "{event}");
 
     // Move two minions without naming a destination. Each chooses another master, and neither
     // stays.
-    burst.submit(&mut world.cluster.client(0)).await?;
-    let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
+    burst.submit(&mut test_cluster.cluster.client(0)).await?;
+    let output = test_cluster.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
     ensure!(
         String::from_utf8_lossy(&output.stdout).starts_with("moved 2 of 2 minions\n"),
@@ -207,15 +219,15 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     let have_left = |list: &MinionList| {
         let mut sent =
             list.minions.iter().filter(|view| ["minion-1", "minion-2"].contains(&view.id.as_str()));
-        sent.all(|view| view.master.as_deref().is_some_and(|master| master != to))
+        sent.all(|view| view.master.as_deref().is_some_and(|master| master != destination))
     };
-    world.cluster.wait(1, "both to have left", "/v1/minions", have_left).await?;
-    let tally = world.settle(&burst, &[0, 1, 2]).await?;
+    test_cluster.cluster.wait(1, "both to have left", "/v1/minions", have_left).await?;
+    let tally = test_cluster.settle(&burst, &[0, 1, 2]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, "moved");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
     // An offline minion is not moved, and the output gives the reason.
-    world.cluster.fleet.minions[8].process.take().context("it runs")?.kill();
+    test_cluster.cluster.fleet.minions[8].process.take().context("it runs")?.kill();
     let is_offline = |list: &MinionList| {
         let is_minion_9 = |view: &&saltern_wire::api::MinionView| view.id.as_str() == "minion-9";
         list.minions
@@ -223,31 +235,37 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
             .find(is_minion_9)
             .is_some_and(|view| view.presence == Presence::Disconnected)
     };
-    world.cluster.wait(others[0], "minion-9 to be away", "/v1/minions", is_offline).await?;
-    let output = world.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
+    test_cluster
+        .cluster
+        .wait(others[0], "minion-9 to be offline", "/v1/minions", is_offline)
+        .await?;
+    let output =
+        test_cluster.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.code() == Some(1), "{}", describe_output(&output));
     ensure!(stdout.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{stdout}");
     ensure!(stdout.contains("minion-9: it is disconnected since "), "{stdout}");
 
-    check_move_refusals(&mut world, number, others).await?;
-    check_minion_list_columns(&mut world, others[0]).await
+    check_move_refusals(&mut test_cluster, number, others).await?;
+    check_minion_list_columns(&mut test_cluster, others[0]).await
 }
 
 /// Checks the error messages of `minion move` for a target that matches no minion, and for a
 /// destination that is unknown, draining or dead. Kills the master with index `number`.
 async fn check_move_refusals(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     number: usize,
     others: [usize; 2],
 ) -> anyhow::Result<()> {
-    let name =
-        |world: &RealCluster, number: usize| world.cluster.fleet.masters[number].name.clone();
-    let draining = name(world, others[1]);
-    let dead = name(world, number);
+    let name = |test_cluster: &RealCluster, number: usize| {
+        test_cluster.cluster.fleet.masters[number].name.clone()
+    };
+    let draining = name(test_cluster, others[1]);
+    let dead = name(test_cluster, number);
 
-    let check = |world: &RealCluster, arguments: &[&str], code: i32, parts: &[&str]| {
-        let output = world.saltern(&[others[0]], arguments)?;
+    // Runs a command, and checks its exit code and its stderr.
+    let check = |test_cluster: &RealCluster, arguments: &[&str], code: i32, parts: &[&str]| {
+        let output = test_cluster.saltern(&[others[0]], arguments)?;
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(output.status.code() == Some(code), "{arguments:?}: {}", describe_output(&output));
         ensure!(parts.iter().all(|part| stderr.contains(part)), "{arguments:?}: {stderr}");
@@ -255,44 +273,54 @@ async fn check_move_refusals(
     };
 
     check(
-        world,
+        test_cluster,
         &["minion", "move", "mail-*"],
         2,
         &["no accepted minion matches \"mail-*\"", "was moved"],
     )?;
 
     let known = ["there is no master \"m9\"", &draining, &dead];
-    check(world, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
+    check(test_cluster, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
 
     // A draining master is refused as the destination.
-    let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
+    let output = test_cluster.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let remedy = format!("saltern cluster undrain {draining}");
     let parts = [&*format!("master {draining} is draining"), &remedy];
-    check(world, &["minion", "move", "minion-1", "--to", &draining], 1, &parts)?;
-    let output = world.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
+    check(test_cluster, &["minion", "move", "minion-1", "--to", &draining], 1, &parts)?;
+    let output = test_cluster.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     // So is a dead master.
-    world.kill_master(number)?;
+    test_cluster.kill_master(number)?;
     let down = format!("master {dead} does not answer");
     let is_down = |status: &ClusterStatus| {
         status.members.iter().any(|member| member.name == dead && !member.reachable)
     };
-    world
+    test_cluster
         .cluster
         .wait(others[0], "the dead master to be missed", "/v1/cluster/status", is_down)
         .await?;
-    check(world, &["minion", "move", "minion-1", "--to", &dead], 1, &[&down, "leave --to away"])
+    check(
+        test_cluster,
+        &["minion", "move", "minion-1", "--to", &dead],
+        1,
+        &[&down, "leave --to away"],
+    )
 }
 
 /// Checks that `saltern minion list` shows each minion's master, connection time, round trip,
 /// version and last job. Expects one minion and one master to be down.
-async fn check_minion_list_columns(world: &mut RealCluster, master: usize) -> anyhow::Result<()> {
+async fn check_minion_list_columns(
+    test_cluster: &mut RealCluster,
+    master: usize,
+) -> anyhow::Result<()> {
     let ping = jobs::job(TargetKind::Glob, "minion-[1-8]", "test.ping", &[]);
-    let jid =
-        jobs::run(&mut world.cluster.client(master), &ping, SETTLE_TIMEOUT).await?.summary.jid;
+    let jid = jobs::run(&mut test_cluster.cluster.client(master), &ping, SETTLE_TIMEOUT)
+        .await?
+        .summary
+        .jid;
     let measured = |list: &MinionList| {
         let connected: Vec<_> =
             list.minions.iter().filter(|view| view.presence == Presence::Connected).collect();
@@ -303,8 +331,11 @@ async fn check_minion_list_columns(world: &mut RealCluster, master: usize) -> an
             })
     };
 
-    world.cluster.wait(master, "every round trip to be known", "/v1/minions", measured).await?;
-    let output = world.saltern(&[master], &["minion", "list", "-o", "table"])?;
+    test_cluster
+        .cluster
+        .wait(master, "every round trip to be known", "/v1/minions", measured)
+        .await?;
+    let output = test_cluster.saltern(&[master], &["minion", "list", "-o", "table"])?;
     let table = String::from_utf8_lossy(&output.stdout).into_owned();
     let heading = ["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"];
     ensure!(
@@ -328,20 +359,21 @@ fn others_of(number: usize) -> [usize; 2] {
 }
 
 fn process_of(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     number: usize,
 ) -> anyhow::Result<&saltern_lab::fleet::process::Process> {
-    world.cluster.fleet.masters[number].process.as_ref().context("it runs")
+    test_cluster.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 
 /// Returns the ids of the minions attached to master `number`, according to master `observer`.
 async fn attached_to(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     number: usize,
     observer: usize,
 ) -> anyhow::Result<Vec<String>> {
-    let name = &world.cluster.fleet.masters[number].name;
-    let list = world.cluster.client(observer).get::<MinionList>("/v1/minions", "").await?.value;
+    let name = &test_cluster.cluster.fleet.masters[number].name;
+    let list =
+        test_cluster.cluster.client(observer).get::<MinionList>("/v1/minions", "").await?.value;
     let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
     Ok(here
         .filter(|view| view.master.as_ref() == Some(name))
@@ -350,21 +382,21 @@ async fn attached_to(
 }
 
 /// Returns the index of the master with the most minions.
-async fn busiest_master(world: &RealCluster) -> anyhow::Result<usize> {
+async fn busiest_master(test_cluster: &RealCluster) -> anyhow::Result<usize> {
     let mut counts = Vec::new();
     for number in 0..3 {
-        counts.push((attached_to(world, number, 0).await?.len(), number));
+        counts.push((attached_to(test_cluster, number, 0).await?.len(), number));
     }
     counts.into_iter().max().map(|(_, number)| number).context("three masters")
 }
 
 /// Returns how many minions have moved to these masters for `reason`, according to their metrics.
-fn count_moves(world: &RealCluster, masters: &[usize], reason: &str) -> anyhow::Result<f64> {
+fn count_moves(test_cluster: &RealCluster, masters: &[usize], reason: &str) -> anyhow::Result<f64> {
     let name = format!("saltern_minion_moves_total{{reason=\"{reason}\"}}");
-    masters.iter().map(|master| world.metric(*master, &name)).sum()
+    masters.iter().map(|master| test_cluster.metric(*master, &name)).sum()
 }
 
-/// Waits until every minion has started the newest job of the burst.
+/// Waits until every minion has started the job that was last submitted through `burst`.
 async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let poll = async {
@@ -375,15 +407,15 @@ async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     tokio::time::timeout(SETTLE_TIMEOUT, poll).await.context("the job did not start everywhere")
 }
 
-/// Submits one job of the burst at the masters `through`. Retries until `SETTLE` has passed on the
-/// clock `began`, because the failed master may have been the leader.
+/// Submits one more job of `burst` at the masters with the indexes `through`. Retries until the
+/// clock `began` reaches [`SETTLE_TIMEOUT`], because the failed master may have been the leader.
 async fn submit_with_retries(
     burst: &mut Burst,
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     through: &[usize],
     began: &SystemClock,
 ) -> anyhow::Result<()> {
-    while let Err(error) = burst.submit(&mut world.cluster.client_of(through)).await {
+    while let Err(error) = burst.submit(&mut test_cluster.cluster.client_of(through)).await {
         ensure!(began.monotonic() < SETTLE_TIMEOUT, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -394,7 +426,7 @@ async fn submit_with_retries(
 /// through the failed master `gone`. Returns, by minion id, the time on the clock `began` at which
 /// the start was seen.
 async fn wait_for_failover(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     burst: &Burst,
     gone: usize,
     began: &SystemClock,
@@ -417,10 +449,10 @@ async fn wait_for_failover(
     }
 
     // The returns must also arrive through the other masters.
-    let name = &world.cluster.fleet.masters[gone].name;
+    let name = &test_cluster.cluster.fleet.masters[gone].name;
 
     let view = jobs::wait(
-        &mut world.cluster.client_of(&others_of(gone)),
+        &mut test_cluster.cluster.client_of(&others_of(gone)),
         burst.submitted[last].jid,
         SETTLE_TIMEOUT,
     )

@@ -22,57 +22,65 @@ const MINIONS: usize = 300;
 /// occurs although all heartbeats were on time. A busy machine may cause one such election.
 const PING_ATTEMPTS_MAX: usize = 3;
 
-/// The number of jobs in the burst. They are of a kind that minions record in their journal, and
-/// take long enough that some are running when the master dies.
+/// The number of jobs that are submitted around the kill of a master. They are of a kind that
+/// minions record on disk before starting them, and take long enough that some are running when the
+/// master dies.
 const JOBS: usize = 6;
 
+/// Kills one master, and later all of them, while jobs run on a swarm (many simulated minions in
+/// one process). Every job must start exactly once on each minion, and every return must arrive.
+///
+/// A standby session is a minion's spare connection to a second master. `steps` times the phases of
+/// the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -> anyhow::Result<()>
 {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         ..RealClusterOptions::default()
     })
     .await?;
     let mut steps = StepTimer::begin();
-    let mut swarm = start_swarm(&mut world, &mut steps).await?;
-    check_ping_causes_no_election(&world, &mut steps).await?;
+    let mut swarm = start_swarm(&mut test_cluster, &mut steps).await?;
+    check_ping_causes_no_election(&test_cluster, &mut steps).await?;
 
-    let figures = swarm
-        .wait("all standby sessions", SETTLE_TIMEOUT, |figures| figures.standby == MINIONS)
+    let stats = swarm
+        .wait("all standby sessions", SETTLE_TIMEOUT, |stats| stats.standby == MINIONS)
         .await?;
     steps.end("every minion has a standby session");
-    let attempts = figures.attempts;
+    let attempts = stats.attempts;
 
     // Choose the master with the most minions, and kill it in the middle of a burst of jobs.
     let (name, orphans) =
-        figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
-    let number = world
+        stats.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
+    let number = test_cluster
         .cluster
         .fleet
         .masters
         .iter()
         .position(|master| master.name == *name)
         .context("one of ours")?;
-    let led = if world.leader(number).await? == number { ", which led," } else { "" };
+    let led = if test_cluster.leader(number).await? == number { ", which led," } else { "" };
     let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
-    let mut client = world.cluster.client_of(&survivors);
+    let mut client = test_cluster.cluster.client_of(&survivors);
     let mut jids = Vec::new();
     let mut killed_at_us = None;
+
+    // Discard the events from before the kill.
     swarm.take_events();
 
     for job in 0..JOBS {
         if job == JOBS / 2 {
             killed_at_us = Some(steps.clock.wall_unix_micros());
-            world.kill_master(number)?;
+            test_cluster.kill_master(number)?;
         }
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.3)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
     }
 
     let killed_at_us = killed_at_us.context("it was killed")?;
-    let moved = |figures: &saltern_wire::testing::swarm::SwarmStats| {
-        figures.ready == MINIONS && !figures.masters.contains_key(name)
+    let moved = |stats: &saltern_wire::testing::swarm::SwarmStats| {
+        stats.ready == MINIONS && !stats.masters.contains_key(name)
     };
     swarm.wait("every minion to work through a survivor", SETTLE_TIMEOUT, moved).await?;
     steps
@@ -114,7 +122,8 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
         let mut views = Vec::new();
         for survivor in &survivors {
             views.push(
-                jobs::wait(&mut world.cluster.client(*survivor), *jid, SETTLE_TIMEOUT).await?,
+                jobs::wait(&mut test_cluster.cluster.client(*survivor), *jid, SETTLE_TIMEOUT)
+                    .await?,
             );
         }
 
@@ -127,23 +136,21 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     }
 
     steps.end("every job is answered by all");
-    let figures = swarm.figures().await?;
-    ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
+    let stats = swarm.figures().await?;
+    ensure!(stats.doubled == 0, "{} jobs began twice on a minion", stats.doubled);
     ensure!(
-        figures.jobs == (JOBS * MINIONS) as u64,
+        stats.jobs == (JOBS * MINIONS) as u64,
         "{} starts of {JOBS} jobs on {MINIONS} minions",
-        figures.jobs
+        stats.jobs
     );
 
-    swarm
-        .wait("every outcome to be committed", SETTLE_TIMEOUT, |figures| figures.waiting == 0)
-        .await?;
-    world.start_master(number)?;
-    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    swarm.wait("every outcome to be committed", SETTLE_TIMEOUT, |stats| stats.waiting == 0).await?;
+    test_cluster.start_master(number)?;
+    test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     steps.end("the killed master serves again");
-    restart_all(&mut world, &mut swarm, &mut steps).await?;
-    let figures = swarm.figures().await?;
-    ensure!(figures.jobs == ((JOBS + 1) * MINIONS) as u64 && figures.doubled == 0, "{figures:?}");
+    restart_all(&mut test_cluster, &mut swarm, &mut steps).await?;
+    let stats = swarm.figures().await?;
+    ensure!(stats.jobs == ((JOBS + 1) * MINIONS) as u64 && stats.doubled == 0, "{stats:?}");
 
     swarm.quit().await?;
     Ok(())
@@ -152,36 +159,34 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
 /// Kills and restarts all masters at once while a job runs on every minion, and checks that all
 /// minions reconnect and return that job.
 async fn restart_all(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     swarm: &mut Swarm,
     steps: &mut StepTimer,
 ) -> anyhow::Result<()> {
     let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.5)]);
-    let jid = jobs::submit(&mut world.cluster.client(0), &sleep).await?.jid;
+    let jid = jobs::submit(&mut test_cluster.cluster.client(0), &sleep).await?.jid;
     swarm
-        .wait("every minion to begin it", SETTLE_TIMEOUT, |figures| {
-            figures.jobs == ((JOBS + 1) * MINIONS) as u64
+        .wait("every minion to begin it", SETTLE_TIMEOUT, |stats| {
+            stats.jobs == ((JOBS + 1) * MINIONS) as u64
         })
         .await?;
     steps.end("a job runs on every minion");
     let lost = swarm.figures().await?.lost;
     for number in 0..3 {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
     for number in 0..3 {
-        world.start_master(number)?;
+        test_cluster.start_master(number)?;
     }
 
     let all = MINIONS as u64;
     swarm
-        .wait("every minion to have noticed", SETTLE_TIMEOUT, |figures| figures.lost >= lost + all)
+        .wait("every minion to have noticed", SETTLE_TIMEOUT, |stats| stats.lost >= lost + all)
         .await?;
-    swarm
-        .wait("every minion to be back", SETTLE_TIMEOUT, |figures| figures.ready == MINIONS)
-        .await?;
+    swarm.wait("every minion to be back", SETTLE_TIMEOUT, |stats| stats.ready == MINIONS).await?;
     steps.end("all masters are killed and started, and every minion is back");
-    let view = jobs::wait(&mut world.cluster.client(0), jid, SETTLE_TIMEOUT).await?;
+    let view = jobs::wait(&mut test_cluster.cluster.client(0), jid, SETTLE_TIMEOUT).await?;
     steps.end("the job that ran meanwhile is answered by all");
     ensure!(all_succeeded(&view), "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
     Ok(())
@@ -194,33 +199,34 @@ fn all_succeeded(view: &JobView) -> bool {
         && view.returns.values().all(|returned| returned.success)
 }
 
-/// Starts the swarm, accepts its keys, and waits until all simulated minions are ready.
-async fn start_swarm(world: &mut RealCluster, steps: &mut StepTimer) -> anyhow::Result<Swarm> {
-    let fleet = &world.cluster.fleet;
+/// Starts the simulated minions, accepts their keys, and waits until all are ready.
+async fn start_swarm(
+    test_cluster: &mut RealCluster,
+    steps: &mut StepTimer,
+) -> anyhow::Result<Swarm> {
+    let fleet = &test_cluster.cluster.fleet;
     let session = fleet.ports().session;
     let mut swarm = Swarm::start(&SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: MINIONS,
         workers: None,
-        dir: world.dir.path().join("swarm"),
+        dir: test_cluster.dir.path().join("swarm"),
         masters: fleet
             .masters
             .iter()
             .map(|master| format!("{}:{session}", master.address))
             .collect(),
-        ca_fingerprint: world.cluster.ca_fingerprint.clone(),
+        ca_fingerprint: test_cluster.cluster.ca_fingerprint.clone(),
         extra: "standby_delay_ms_max: 1000\n".into(),
         per_second: MINIONS,
     })?;
 
-    swarm
-        .wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == MINIONS)
-        .await?;
+    swarm.wait("every key to be pending", SETTLE_TIMEOUT, |stats| stats.pending == MINIONS).await?;
     steps.end("every key is pending");
-    let accepted = world.cluster.accept_all(0).await?;
+    let accepted = test_cluster.cluster.accept_all(0).await?;
     ensure!(accepted.changed.len() == MINIONS, "{} keys were accepted", accepted.changed.len());
 
-    swarm.wait("every minion to work", SETTLE_TIMEOUT, |figures| figures.ready == MINIONS).await?;
+    swarm.wait("every minion to work", SETTLE_TIMEOUT, |stats| stats.ready == MINIONS).await?;
     steps.end("every minion works");
     Ok(swarm)
 }
@@ -228,13 +234,13 @@ async fn start_swarm(world: &mut RealCluster, steps: &mut StepTimer) -> anyhow::
 /// Pings all minions, and checks that this load causes no Raft election. An election is excused if
 /// a heartbeat was late or unanswered, which points to a busy machine.
 async fn check_ping_causes_no_election(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     steps: &mut StepTimer,
 ) -> anyhow::Result<()> {
     for _ in 0..PING_ATTEMPTS_MAX {
-        let before = RaftMetrics::sample(world)?;
+        let before = RaftMetrics::sample(test_cluster)?;
         let view = jobs::run(
-            &mut world.cluster.client(0),
+            &mut test_cluster.cluster.client(0),
             &jobs::for_all("test.ping", &[]),
             SETTLE_TIMEOUT,
         )
@@ -246,7 +252,7 @@ async fn check_ping_causes_no_election(
         );
         steps.end("every minion has answered a ping, and all of it is committed");
 
-        let after = RaftMetrics::sample(world)?;
+        let after = RaftMetrics::sample(test_cluster)?;
         let elections = after.term - before.term;
         let unanswered = after.unanswered - before.unanswered;
         println!(
@@ -281,9 +287,11 @@ struct RaftMetrics {
 
 impl RaftMetrics {
     /// Reads and combines the metrics of all three masters, because the leader may have changed.
-    fn sample(world: &RealCluster) -> anyhow::Result<Self> {
+    fn sample(test_cluster: &RealCluster) -> anyhow::Result<Self> {
         let values_of = |name: &str| {
-            (0..3).map(|master| world.metric(master, name)).collect::<anyhow::Result<Vec<f64>>>()
+            (0..3)
+                .map(|master| test_cluster.metric(master, name))
+                .collect::<anyhow::Result<Vec<f64>>>()
         };
         let max_of = |name: &str| anyhow::Ok(values_of(name)?.into_iter().fold(0.0, f64::max));
         Ok(Self {
@@ -318,59 +326,60 @@ impl StepTimer {
     }
 }
 
-/// Checks that the swarm obeys its control commands, and keeps its keys across a restart.
+/// Checks that the swarm (the process that simulates many minions) obeys its control commands, and
+/// keeps its minion keys across a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_swarm_obeys_its_commands_and_keeps_its_keys() -> anyhow::Result<()> {
     const FEW: usize = 24;
-    let world = RealCluster::start_masters_only(RealClusterOptions {
+    let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         ..RealClusterOptions::default()
     })
     .await?;
-    let fleet = &world.cluster.fleet;
+    let fleet = &test_cluster.cluster.fleet;
     let plan = SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: FEW,
         workers: Some(2),
-        dir: world.dir.path().join("swarm"),
+        dir: test_cluster.dir.path().join("swarm"),
         masters: vec![format!("{}:{}", fleet.masters[0].address, fleet.ports().session)],
-        ca_fingerprint: world.cluster.ca_fingerprint.clone(),
+        ca_fingerprint: test_cluster.cluster.ca_fingerprint.clone(),
         extra: String::new(),
         per_second: FEW,
     };
 
     let mut swarm = Swarm::start(&plan)?;
-    swarm.wait("every key to be pending", SETTLE_TIMEOUT, |figures| figures.pending == FEW).await?;
-    world.cluster.accept_all(0).await?;
-    swarm.wait("every minion to work", SETTLE_TIMEOUT, |figures| figures.ready == FEW).await?;
+    swarm.wait("every key to be pending", SETTLE_TIMEOUT, |stats| stats.pending == FEW).await?;
+    test_cluster.cluster.accept_all(0).await?;
+    swarm.wait("every minion to work", SETTLE_TIMEOUT, |stats| stats.ready == FEW).await?;
 
     // `stop` and `start` take minions offline and back, without counting as lost sessions.
     ensure!(swarm.send_command("stop 50%").await?.minions == FEW / 2);
     swarm
-        .wait("half of them to be away", SETTLE_TIMEOUT, |figures| {
-            figures.ready == FEW / 2 && figures.away == FEW / 2
+        .wait("half of them to be offline", SETTLE_TIMEOUT, |stats| {
+            stats.ready == FEW / 2 && stats.away == FEW / 2
         })
         .await?;
     swarm.send_command("start").await?;
     swarm
-        .wait("them to be back", SETTLE_TIMEOUT, |figures| {
-            figures.ready == FEW && figures.away == 0
-        })
+        .wait("them to be back", SETTLE_TIMEOUT, |stats| stats.ready == FEW && stats.away == 0)
         .await?;
-    ensure!(swarm.figures().await?.lost == 0, "who was told to go was not lost");
+    ensure!(swarm.figures().await?.lost == 0, "a stopped minion counted as a lost session");
 
     // `cut` breaks sessions, and the minions reconnect.
     ensure!(swarm.send_command("cut 4").await?.minions == 4);
-    swarm.wait("four sessions to be lost", SETTLE_TIMEOUT, |figures| figures.lost == 4).await?;
-    swarm.wait("them to be back", SETTLE_TIMEOUT, |figures| figures.ready == FEW).await?;
+    swarm.wait("four sessions to be lost", SETTLE_TIMEOUT, |stats| stats.lost == 4).await?;
+    swarm.wait("them to be back", SETTLE_TIMEOUT, |stats| stats.ready == FEW).await?;
 
     // Frozen minions return a job only after `thaw`.
     ensure!(swarm.send_command("freeze 3").await?.minions == 3);
-    let mut client = world.cluster.client(0);
+    let mut client = test_cluster.cluster.client(0);
     let marked =
         jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")]))
             .await?;
 
+    // The swarm counts the starts of a job whose argument is `mark:<name>`. The command
+    // `mark <name>` returns that count.
     let started_count = |done: saltern_wire::testing::swarm::SwarmCommandResult| {
         done.mark.map_or(0, |started_count| started_count.count)
     };
@@ -383,7 +392,7 @@ async fn a_swarm_obeys_its_commands_and_keeps_its_keys() -> anyhow::Result<()> {
 
     tokio::time::timeout(SETTLE_TIMEOUT, ran).await??;
     let view = jobs::look_up(&mut client, marked.jid).await?;
-    ensure!(view.returns.len() <= FEW - 3, "who stands still does not answer");
+    ensure!(view.returns.len() <= FEW - 3, "a frozen minion returned the job");
     ensure!(swarm.send_command("thaw").await?.minions == 3);
 
     let view = jobs::wait(&mut client, marked.jid, SETTLE_TIMEOUT).await?;
@@ -395,10 +404,10 @@ async fn a_swarm_obeys_its_commands_and_keeps_its_keys() -> anyhow::Result<()> {
 
     // A swarm on the same directory has the same keys, so no minion has to be accepted again.
     let mut swarm = Swarm::start(&plan)?;
-    let figures = swarm
-        .wait("every minion to work again", SETTLE_TIMEOUT, |figures| figures.ready == FEW)
+    let stats = swarm
+        .wait("every minion to work again", SETTLE_TIMEOUT, |stats| stats.ready == FEW)
         .await?;
-    ensure!(figures.pending == 0);
+    ensure!(stats.pending == 0);
 
     swarm.quit().await?;
     Ok(())

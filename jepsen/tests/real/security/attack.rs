@@ -49,11 +49,14 @@ pub async fn assert_withstands(inputs: &'static [ExpensiveInput]) -> anyhow::Res
     Ok(())
 }
 
+/// Checks that a minion cannot pose as another by forging its `id` grain. Rogues are hand-written
+/// minions that send arbitrary calls, and `testbed.targets[0]` is the master that they call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(1, 0).await?;
-    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
-    let rogues = enrol_rogues(&mut world, &testbed, 1).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(1, 0).await?;
+    let testbed =
+        Testbed::new(&test_cluster.cluster.fleet, test_cluster.cluster.ca_fingerprint.parse()?);
+    let rogues = enrol_rogues(&mut test_cluster, &testbed, 1).await?;
     let by_id = |id: &str| Target { kind: TargetKind::Grain, expression: format!("id:{id}") };
     let report = |function: &str, value| MineReport {
         function: function.into(),

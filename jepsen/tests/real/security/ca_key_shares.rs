@@ -20,15 +20,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Loads the credentials from the data directory of the master with index `number`.
-fn credentials(world: &RealCluster, number: usize) -> anyhow::Result<Credentials> {
-    Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
+fn credentials(test_cluster: &RealCluster, number: usize) -> anyhow::Result<Credentials> {
+    Ok(Credentials::load(&SystemDisk, &test_cluster.cluster.fleet.masters[number].data())?)
 }
 
-/// Waits until the current key shares on the disks of these masters combine to the CA's key.
+/// Waits until the shares of the CA's private key that these `masters` currently store on disk
+/// combine to that key.
 ///
 /// Fails on timeout, or if the first master's credentials cannot be read.
-pub async fn wait_for_ca_key_shares(world: &RealCluster, masters: &[usize]) -> anyhow::Result<()> {
-    let ca = credentials(world, 0)?.ca;
+pub async fn wait_for_ca_key_shares(
+    test_cluster: &RealCluster,
+    masters: &[usize],
+) -> anyhow::Result<()> {
+    let ca = credentials(test_cluster, 0)?.ca;
 
     // A master erases its older shares once the newest is in force, so use a share only when no
     // older one is left.
@@ -38,7 +42,7 @@ pub async fn wait_for_ca_key_shares(world: &RealCluster, masters: &[usize]) -> a
             .filter(|(newest, _)| (1..*newest).all(|old| shares.find_by_epoch(old).is_none()))
     };
     let share = |number: &usize| {
-        let stored = credentials(world, *number).ok()?;
+        let stored = credentials(test_cluster, *number).ok()?;
         Some((stored.master, Share::from_bytes(&active_share(&stored.shares)?.1).ok()?))
     };
     let combined_key = || {
@@ -56,18 +60,18 @@ pub async fn wait_for_ca_key_shares(world: &RealCluster, masters: &[usize]) -> a
 
 /// Removes the master with index `number` from the cluster, which requires the other masters to
 /// sign a new master list.
-async fn remove(world: &mut RealCluster, number: usize) -> anyhow::Result<()> {
-    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
-    let removed = world.saltern(
+async fn remove(test_cluster: &mut RealCluster, number: usize) -> anyhow::Result<()> {
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    let removed = test_cluster.saltern(
         &[0, 1],
-        &["cluster", "remove", &world.cluster.fleet.masters[number].name, "--yes"],
+        &["cluster", "remove", &test_cluster.cluster.fleet.masters[number].name, "--yes"],
     )?;
     ensure!(removed.status.success(), "{}", describe_output(&removed));
     Ok(())
 }
 
-/// Forwards `command` to the leader over the mesh, authenticated as the master `hostile` but
-/// claiming to come from master 1. Returns the result of applying the command.
+/// Forwards `command` to the leader over the master-to-master connection, authenticated as the
+/// master `hostile` but claiming to come from master 1. Returns the result of applying the command.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(hostile)?));
     mesh.update_addresses(&hostile.master_list.decode_unverified()?);
@@ -99,11 +103,14 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
     tokio::time::timeout(SETTLE_TIMEOUT, accepted).await.context("no master leads")
 }
 
+/// Checks that a compromised follower can neither obtain the private key of the cluster's CA nor
+/// act under another master's id. The key is split into shares that the masters hold. Dealers are
+/// the masters that hand out new shares.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_number()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 0).await?;
-    let hostile = credentials(&world, 2)?;
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    let hostile = credentials(&test_cluster, 2)?;
 
     // Build two commands that would give the hostile master the CA's key: one makes it the only
     // holder of a share, and one replaces the CA. Both must be refused.
@@ -134,32 +141,32 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
     let path = format!("/v1/audit?via={}", hostile.master);
     let is_audited =
         |page: &AuditPage| page.entries.iter().any(|entry| entry.target == "job_ttl_ms = 4321");
-    world.cluster.wait(0, "the setting to be audited", &path, is_audited).await?;
+    test_cluster.cluster.wait(0, "the setting to be audited", &path, is_audited).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_masters_that_remain_of_five_sign_with_two() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(5, 0).await?;
-    wait_for_ca_key_shares(&world, &[0, 1, 2, 3, 4]).await?;
-    world.kill_master(3)?;
-    world.kill_master(4)?;
-    remove(&mut world, 3).await?;
-    remove(&mut world, 4).await?;
-    wait_for_ca_key_shares(&world, &[0, 1]).await?;
-    world.kill_master(2)?;
-    remove(&mut world, 2).await
+    let mut test_cluster = RealCluster::start(5, 0).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1, 2, 3, 4]).await?;
+    test_cluster.kill_master(3)?;
+    test_cluster.kill_master(4)?;
+    remove(&mut test_cluster, 3).await?;
+    remove(&mut test_cluster, 4).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1]).await?;
+    test_cluster.kill_master(2)?;
+    remove(&mut test_cluster, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_lost_its_share_is_dealt_a_new_one() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 0).await?;
-    wait_for_ca_key_shares(&world, &[0, 1, 2]).await?;
-    world.kill_master(0)?;
-    std::fs::remove_file(world.cluster.fleet.masters[0].data().join(SHARES_FILE))?;
-    world.start_master(0)?;
-    wait_for_ca_key_shares(&world, &[0, 1]).await?;
-    world.kill_master(2)?;
-    world.cluster.wait_for_voters(2).await?;
-    remove(&mut world, 2).await
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1, 2]).await?;
+    test_cluster.kill_master(0)?;
+    std::fs::remove_file(test_cluster.cluster.fleet.masters[0].data().join(SHARES_FILE))?;
+    test_cluster.start_master(0)?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1]).await?;
+    test_cluster.kill_master(2)?;
+    test_cluster.cluster.wait_for_voters(2).await?;
+    remove(&mut test_cluster, 2).await
 }

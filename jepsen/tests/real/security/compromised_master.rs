@@ -48,38 +48,39 @@ const OWN_TOKEN: &str = "00112233445566778899aabbccddeeff";
 struct Thief {
     credentials: Credentials,
     mesh: Arc<Mesh>,
-    /// Every state secret that the thief has read from the disk, sent or received.
+    /// Every state secret (the key that encrypts the cluster's stored secrets) that the thief has
+    /// read from the disk, sent or received.
     secrets: BTreeSet<[u8; 32]>,
 }
 
 impl Thief {
     /// Creates a thief with the credentials of the master with index `number`.
-    fn steal(world: &RealCluster, number: usize) -> Result<Self> {
-        let credentials = load_credentials(world, number)?;
+    fn steal(test_cluster: &RealCluster, number: usize) -> Result<Self> {
+        let credentials = load_credentials(test_cluster, number)?;
         let mesh = Mesh::new(Arc::new(TlsMesh::from_credentials(&credentials)?));
         // Take the addresses from the master that joined last, whose master list is complete.
         mesh.update_addresses(
-            &load_credentials(world, world.cluster.fleet.masters.len() - 1)?
+            &load_credentials(test_cluster, test_cluster.cluster.fleet.masters.len() - 1)?
                 .master_list
                 .decode_unverified()?,
         );
         Ok(Self { secrets: [*credentials.state_secret].into(), credentials, mesh })
     }
 
-    /// Sends `request` to every master, and records any state secret in the request or in the
-    /// responses.
+    /// Sends `request` to every master, and records any state secret (the key that encrypts the
+    /// cluster's stored secrets) in the request or in the responses.
     async fn send_to_all(&mut self, request: &Request) {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for master in self.mesh.listed() {
-            answers.extend(self.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
+            responses.extend(self.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
         }
 
         if let Request::KeepSecret { secret, .. } = request {
             self.secrets.insert(*secret.0);
         }
 
-        for answer in &answers {
-            if let Response::StateSecret(Some((_, secret))) = answer {
+        for response in &responses {
+            if let Response::StateSecret(Some((_, secret))) = response {
                 self.secrets.insert(*secret.0);
             }
         }
@@ -107,8 +108,13 @@ impl Thief {
     /// `as_master` with a machine of the thief, which succeeds if that is the stolen master.
     fn attacks(&self, leader: MasterId, as_master: MasterId) -> Result<Vec<Request>> {
         let Credentials { master, identity, master_list, shares, name, .. } = &self.credentials;
+
+        // `in_force` numbers the current split of the CA's private key into shares.
         let (in_force, _) = shares.newest().context("the disk has a share")?;
         let secret_hash = *blake3::hash(OWN_TOKEN.as_bytes()).as_bytes();
+
+        // The sleeper is a machine of the thief that begins to join now, and tries to finish after
+        // the removal. The numbers are key seeds.
         let (sleeper, _) = self.machine("sleeper", 1);
         let (successor, successor_key) = self.machine(name, 2);
         let secret_check = make_secret_check(&[1; 32], &SystemEntropy);
@@ -173,7 +179,8 @@ impl Thief {
             Request::HandOver { to: Some(leader) },
         ];
 
-        // Ask for parts of the CA's key, in the current sharing and in the next one.
+        // Request parts of the CA's private key, for its current split into shares and for the next
+        // one.
         for number in [in_force, in_force + 1] {
             requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
         }
@@ -189,8 +196,8 @@ impl Thief {
 }
 
 /// Loads the credentials from the data directory of the master with index `number`.
-fn load_credentials(world: &RealCluster, number: usize) -> Result<Credentials> {
-    Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
+fn load_credentials(test_cluster: &RealCluster, number: usize) -> Result<Credentials> {
+    Ok(Credentials::load(&SystemDisk, &test_cluster.cluster.fleet.masters[number].data())?)
 }
 
 /// Wraps `command` in a proposal that claims to come from master 1.
@@ -200,7 +207,8 @@ fn propose(command: Command) -> Request {
     Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 10_000 }
 }
 
-/// Builds a request that makes a master store a state secret of the thief's choice for `epoch`.
+/// Builds a request that makes a master store a key of the thief's choice as version `epoch` of the
+/// state secret, which encrypts the cluster's stored secrets.
 fn plant_secret(epoch: u8) -> Request {
     Request::KeepSecret { epoch: epoch.into(), secret: SecretBytes([epoch; 32].into()) }
 }
@@ -244,18 +252,18 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until no rotation of the state secret is pending and no master lacks the secret. Returns
-/// the secret from the first master's disk.
-async fn settled_secret(world: &RealCluster) -> Result<[u8; 32]> {
+/// Waits until no rotation of the state secret (the key that encrypts the cluster's stored secrets)
+/// is pending and no master lacks it. Returns that key from the first master's disk.
+async fn settled_secret(test_cluster: &RealCluster) -> Result<[u8; 32]> {
     eventually(async || {
-        let view = world
+        let view = test_cluster
             .cluster
             .client(0)
             .get::<SecretsView>("/v1/cluster/secrets", "consistent=true")
             .await?
             .value;
         ensure!(view.epoch == view.wanted && view.missing.is_empty(), "{view:?}");
-        Ok(*load_credentials(world, 0)?.state_secret)
+        Ok(*load_credentials(test_cluster, 0)?.state_secret)
     })
     .await
 }
@@ -269,13 +277,17 @@ enum LastRole {
     Replaced,
 }
 
-/// Lets a thief send every kind of request as a member, then removes the stolen master. Checks that
-/// the thief retains no access and that the cluster still works.
+/// Lets a thief with a copy of a master's disk send every kind of request as a member, then removes
+/// the stolen master. Checks that the thief retains no access and that the cluster still works.
+///
+/// `role` says whether the stolen master is the leader at its removal, or has been replaced by a
+/// machine of the thief. The state secret is the key that encrypts secrets in the replicated state.
+/// The CA's private key is split into shares among the masters.
 async fn attack_and_remove(role: LastRole) -> Result<()> {
-    let world = RealCluster::start_with_slow_elections(3, 1).await?;
-    wait_for_ca_key_shares(&world, &[0, 1, 2]).await?;
-    let shell = Shell::of(&world)?;
-    let fleet = &world.cluster.fleet;
+    let test_cluster = RealCluster::start_with_slow_elections(3, 1).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1, 2]).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let fleet = &test_cluster.cluster.fleet;
     let saltern = format!("saltern --server unix://{}", fleet.masters[0].socket().display());
     shell.run("echo 'from before the theft' | saltern secret set db --minion '*'")?;
     shell.run(
@@ -284,7 +296,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     )?;
 
     // The thief attacks while the stolen master is still a member.
-    let mut thief = Thief::steal(&world, STOLEN)?;
+    let mut thief = Thief::steal(&test_cluster, STOLEN)?;
     let own = thief.credentials.master;
     let attacks = match role {
         LastRole::Leader => thief.attacks(own, MasterId(1))?,
@@ -306,23 +318,26 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
 
     // After the removal, every repeated attack must be refused. `gains` collects the failures.
     let mut gains = Vec::new();
-    let after_removal = settled_secret(&world).await?;
+    let after_removal = settled_secret(&test_cluster).await?;
 
     for request in &attacks {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for master in [MasterId(1), MasterId(2)] {
-            answers.extend(thief.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
+            responses
+                .extend(thief.mesh.call(master, Channel::Work, request, REQUEST_TIMEOUT).await);
         }
 
-        answers.retain(|answer| {
+        responses.retain(|response| {
             !matches!(
-                answer,
+                response,
                 Response::Expelled(_) | Response::Failed(_) | Response::Rejoined(Err(_))
             )
         });
 
         gains.extend(
-            answers.iter().map(|answer| format!("{} was answered with {answer:?}", kind(request))),
+            responses
+                .iter()
+                .map(|response| format!("{} was answered with {response:?}", kind(request))),
         );
     }
 
@@ -330,9 +345,9 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     // removed master's disk.
     shell.retry(&format!("{saltern} cluster rotate-secrets --yes"))?;
 
-    let removed = load_credentials(&world, STOLEN)?;
+    let removed = load_credentials(&test_cluster, STOLEN)?;
     for (when, secret) in
-        [("removal", after_removal), ("next rotation", settled_secret(&world).await?)]
+        [("removal", after_removal), ("next rotation", settled_secret(&test_cluster).await?)]
     {
         if thief.secrets.contains(&secret)
             || removed.ring.find_by_check(&make_secret_check(&secret, &SystemEntropy)).is_some()
@@ -342,12 +357,14 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     }
 
     // The stolen share must not yield the CA's key, alone or with a share that is stolen later.
-    wait_for_ca_key_shares(&world, &[0, 1]).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1]).await?;
     let share_of = |held: &Credentials| {
         anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?))
     };
     let stolen = share_of(&thief.credentials)?;
-    for shares in [vec![stolen.clone()], vec![stolen, share_of(&load_credentials(&world, 0)?)?]] {
+    for shares in
+        [vec![stolen.clone()], vec![stolen, share_of(&load_credentials(&test_cluster, 0)?)?]]
+    {
         if Share::combine(&shares).public_key() == thief.credentials.ca {
             gains.push(format!("{} shares make up the CA's key", shares.len()));
         }
@@ -357,7 +374,13 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     for (name, seed) in [("newcomer", 3), ("sleeper", 1)] {
         let (joiner, identity) = thief.machine(name, seed);
         let request = JoinRequest::new(JoinSecret(OWN_TOKEN.into()), joiner, &identity);
-        if world.cluster.client(0).post::<_, Value>("/v1/cluster/join", &request).await.is_ok() {
+        if test_cluster
+            .cluster
+            .client(0)
+            .post::<_, Value>("/v1/cluster/join", &request)
+            .await
+            .is_ok()
+        {
             gains.push(format!("its machine {name} joined, and was given the state secret"));
         }
     }
@@ -371,9 +394,11 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         &["the log has not committed to this state secret"],
     )?;
     let length = shell.retry(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
+
+    // 21 is the length of "from before the theft".
     ensure!(length.ends_with(" 21"), "the secret from before the theft does not open: {length}");
 
-    world.cluster.join_token(1).await?;
+    test_cluster.cluster.join_token(1).await?;
     Ok(())
 }
 
@@ -389,52 +414,60 @@ async fn nothing_outlives_the_removal_of_a_thief_that_replaced_its_master() -> R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_secrets_does_not_push_out_the_one_in_force() -> Result<()> {
-    let world = RealCluster::start_with_slow_elections(3, 0).await?;
-    let mut thief = Thief::steal(&world, STOLEN)?;
+    let test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
+    let mut thief = Thief::steal(&test_cluster, STOLEN)?;
 
     for epoch in 1..=40 {
         thief.send_to_all(&plant_secret(epoch)).await;
     }
 
     // Join tokens are derived from the state secret.
-    world.cluster.join_token(1).await?;
+    test_cluster.cluster.join_token(1).await?;
     Ok(())
 }
 
-/// Checks that a rotation replaces a state secret that no master holds. A hostile leader can cause
-/// this by activating a secret that it gives to no other master.
+/// Checks that a rotation replaces the state secret (the key that encrypts stored secrets) even if
+/// no master holds the current one. A hostile leader can cause this by activating a key that it
+/// gives to no other master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 0).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 0).await?;
     for number in 0..3 {
-        world.kill_master(number)?;
-        let data = world.cluster.fleet.masters[number].data();
+        test_cluster.kill_master(number)?;
+        let data = test_cluster.cluster.fleet.masters[number].data();
         std::fs::write(data.join("state.secret"), "07".repeat(32))?;
         std::fs::write(data.join(RING_FILE), "")?;
     }
 
     for number in 0..3 {
-        world.start_master(number)?;
+        test_cluster.start_master(number)?;
     }
 
-    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
     eventually(async || {
-        Ok(world.cluster.client(0).post::<_, Value>("/v1/cluster/rotate-secrets", &()).await?)
+        Ok(test_cluster
+            .cluster
+            .client(0)
+            .post::<_, Value>("/v1/cluster/rotate-secrets", &())
+            .await?)
     })
     .await?;
 
-    settled_secret(&world).await?;
-    world.cluster.join_token(1).await?;
+    settled_secret(&test_cluster).await?;
+    test_cluster.cluster.join_token(1).await?;
     Ok(())
 }
 
-/// A mesh service that impersonates a stolen master while the CA's key is shared out again. It
-/// appears healthy and commits to the correct polynomial, but deals wrong parts of the key.
+/// A server that impersonates a stolen master while the CA's private key is split into new shares.
+/// It appears healthy and commits to the correct secret-sharing polynomial, but sends the other
+/// masters wrong parts for their shares.
 struct WrongDealer(Thief);
 
 #[async_trait::async_trait]
 impl MeshService for WrongDealer {
+    /// Plays a master that cheats when the CA's private key is split into new shares: it commits to
+    /// its real share, but then hands out a wrong part. Refuses all other requests except probes.
     async fn handle_request(&self, _: MasterId, request: Request) -> Response {
         let Thief { credentials, mesh, .. } = &self.0;
         let refusal = || Response::Failed("no".into());
@@ -488,12 +521,15 @@ impl MeshService for WrongDealer {
     fn note_refused(&self, _: MasterId, _: PeerRejection) {}
 }
 
+/// Checks that the masters detect a member that cheats when the CA's private key is split into new
+/// shares, and finish without it. A dealer is a master that hands out parts of the new shares. The
+/// thief plays the first master, using its disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(5, 0).await?;
-    wait_for_ca_key_shares(&world, &[0, 1, 2, 3, 4]).await?;
-    world.kill_master(0)?;
-    let thief = Thief::steal(&world, 0)?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(5, 0).await?;
+    wait_for_ca_key_shares(&test_cluster, &[0, 1, 2, 3, 4]).await?;
+    test_cluster.kill_master(0)?;
+    let thief = Thief::steal(&test_cluster, 0)?;
 
     // Serve the mesh at the killed master's address.
     let transport = TlsMesh::from_credentials(&thief.credentials)?;
@@ -510,16 +546,20 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     .await?;
     let thief_server = stop.drop_guard();
 
-    // The thief has the lowest id, so it is the first choice as a dealer once all masters can reach
-    // it.
-    let shell = Shell::of(&world)?;
-    let masters = &world.cluster.fleet.masters;
+    // The thief has the lowest id, so once all masters can reach it, it is the first choice to
+    // distribute parts of the new shares.
+    let shell = Shell::of(&test_cluster)?;
+    let masters = &test_cluster.cluster.fleet.masters;
     let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
 
     for number in 1..5 {
         eventually(async || {
-            let status =
-                world.cluster.client(number).get::<Value>("/v1/cluster/status", "").await?.value;
+            let status = test_cluster
+                .cluster
+                .client(number)
+                .get::<Value>("/v1/cluster/status", "")
+                .await?
+                .value;
             ensure!(
                 status["members"][0]["reachable"] == true && !status["leader"].is_null(),
                 "{status}"
@@ -530,12 +570,13 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     }
 
     // Removing a master shares out the key again. That must succeed despite the wrong parts.
-    let before = load_credentials(&world, 1)?.shares.newest().context("a share")?.0;
+    // The number of the current sharing.
+    let before = load_credentials(&test_cluster, 1)?.shares.newest().context("a share")?.0;
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 
     eventually(async || {
         ensure!(
-            load_credentials(&world, 1)?.shares.find_by_epoch(before).is_none(),
+            load_credentials(&test_cluster, 1)?.shares.find_by_epoch(before).is_none(),
             "the sharing {before} is still in force"
         );
         Ok(())
@@ -560,5 +601,5 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     // The leader keeps dealing new shares while a reachable voter has none, so the shares on the
     // disks are stable only after the thief has gone.
     drop(thief_server);
-    wait_for_ca_key_shares(&world, &[1, 2, 3]).await
+    wait_for_ca_key_shares(&test_cluster, &[1, 2, 3]).await
 }

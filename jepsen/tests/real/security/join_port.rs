@@ -91,15 +91,18 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     ])
 }
 
+/// Checks that a stranger cannot join the cluster by using a master's public name and key. Every
+/// forged request must get a 4xx status, and must not reveal the state secret (the cluster's
+/// encryption key).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 1).await?;
-    let ca = world.cluster.ca_fingerprint.parse()?;
+    let mut test_cluster = RealCluster::start(3, 1).await?;
+    let ca = test_cluster.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
 
-    let port = world.cluster.fleet.ports().api;
-    let masters: Vec<(String, SocketAddr)> = world
+    let port = test_cluster.cluster.fleet.ports().api;
+    let masters: Vec<(String, SocketAddr)> = test_cluster
         .cluster
         .fleet
         .masters
@@ -107,7 +110,7 @@ async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited
         .map(|master| (master.name.clone(), (master.address, port).into()))
         .collect();
     let before =
-        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
 
     // Read each master's public key from its certificate, and send the forgeries to all masters.
     for (name, address) in &masters {
@@ -122,8 +125,8 @@ async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited
     }
 
     // The membership is unchanged, and the cluster still works.
-    let mut client = world.cluster.client(0);
-    let after = world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    let mut client = test_cluster.cluster.client(0);
+    let after = test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
 
     let endpoints_of = |status: &ClusterStatus| -> Vec<_> {
         status
@@ -153,14 +156,15 @@ async fn joins_forged_with_a_masters_name_and_public_key_are_refused_and_audited
     Ok(())
 }
 
+/// Checks that the name in a refused join request is truncated before it is logged or audited.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -> anyhow::Result<()>
 {
-    let world = RealCluster::start(1, 0).await?;
-    let ca = world.cluster.ca_fingerprint.parse()?;
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let ca = test_cluster.cluster.ca_fingerprint.parse()?;
     let stranger = Stranger(TlsConnector::from(Arc::new(client(&Trust::Fingerprint(ca))?)));
-    let master = &world.cluster.fleet.masters[0];
-    let port = world.cluster.fleet.ports().api;
+    let master = &test_cluster.cluster.fleet.masters[0];
+    let port = test_cluster.cluster.fleet.ports().api;
     let name = "x".repeat(900_000);
     for forgery in forgeries(&name, PublicKey([1; 32]))? {
         let (_, response) = stranger.join((master.address, port).into(), &forgery).await?;
@@ -169,7 +173,7 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
 
     // Both logs contain the name, but only in truncated form.
     let log = std::fs::read_to_string(master.dir.join("log"))?;
-    let audit = world
+    let audit = test_cluster
         .cluster
         .client(0)
         .get::<Value>("/v1/audit", "action=cluster.join")

@@ -16,7 +16,7 @@ fn decision_for(minion: &str) -> KeyDecision {
 /// Waits until the key of `minion` is in `state` at the given master, or is absent if `state` is
 /// `None`. Denied keys are ignored.
 async fn wait_for_key(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     master: usize,
     minion: &str,
     state: Option<KeyState>,
@@ -24,17 +24,17 @@ async fn wait_for_key(
     let what = format!("{minion} to be {state:?} at master {}", master + 1);
     let id = MinionId::new(minion)?;
     let condition = move |keys: &Vec<KeyView>| {
-        let found = keys.iter().find(|key| key.minion == id && key.state != KeyState::Denied);
-        found.map(|key| key.state) == state
+        let current = keys.iter().find(|key| key.minion == id && key.state != KeyState::Denied);
+        current.map(|key| key.state) == state
     };
-    world.cluster.wait(master, &what, "/v1/keys", condition).await?;
+    test_cluster.cluster.wait(master, &what, "/v1/keys", condition).await?;
     Ok(())
 }
 
 /// Waits until the key of `minion` is absent or pending at the given master. A minion that was
 /// connecting when its key was deleted may have submitted the key again, which makes it pending.
 async fn wait_until_forgotten(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     master: usize,
     minion: &str,
 ) -> anyhow::Result<()> {
@@ -42,7 +42,7 @@ async fn wait_until_forgotten(
     let condition = move |keys: &Vec<KeyView>| {
         keys.iter().all(|key| key.minion != id || key.state == KeyState::Pending)
     };
-    world
+    test_cluster
         .cluster
         .wait(
             master,
@@ -56,13 +56,13 @@ async fn wait_until_forgotten(
 
 /// Applies `decision` (`accept`, `reject` or `delete`) to the key of `minion` at the given master.
 async fn decide(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     decision: &str,
     minion: &str,
 ) -> anyhow::Result<KeyChanges> {
     let path = format!("/v1/keys/{decision}");
-    Ok(world
+    Ok(test_cluster
         .cluster
         .client(master)
         .post::<_, KeyChanges>(&path, &decision_for(minion))
@@ -72,64 +72,79 @@ async fn decide(
 
 /// Pings the glob `target` through the given master, and returns the ids of the minions that
 /// replied.
-async fn ping(world: &RealCluster, master: usize, target: &str) -> anyhow::Result<Vec<String>> {
+async fn ping(
+    test_cluster: &RealCluster,
+    master: usize,
+    target: &str,
+) -> anyhow::Result<Vec<String>> {
     let job = jobs::job(saltern_wire::target::TargetKind::Glob, target, "test.ping", &[]);
-    let view = jobs::run(&mut world.cluster.client(master), &job, Duration::from_secs(20)).await?;
+    let view =
+        jobs::run(&mut test_cluster.cluster.client(master), &job, Duration::from_secs(20)).await?;
     Ok(view.returns.keys().map(ToString::to_string).collect())
 }
 
+/// Checks that all masters share the minion keys. The number passed to each helper is the index of
+/// the master that it asks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_submitted_at_one_master_accepted_at_a_second_and_effective_at_the_third()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         minions: 2,
         ..RealClusterOptions::default()
     })
     .await?;
-    let pin = world.cluster.ca_fingerprint.clone();
+    let ca_fingerprint = test_cluster.cluster.ca_fingerprint.clone();
     for number in 0..2 {
-        world.cluster.fleet.write_minion_config(number, &pin)?;
-        world.cluster.fleet.start_minion(number)?;
+        test_cluster.cluster.fleet.write_minion_config(number, &ca_fingerprint)?;
+        test_cluster.cluster.fleet.start_minion(number)?;
     }
 
     for minion in ["minion-1", "minion-2"] {
-        wait_for_key(&mut world, 1, minion, Some(KeyState::Pending)).await?;
+        wait_for_key(&mut test_cluster, 1, minion, Some(KeyState::Pending)).await?;
     }
 
-    let refused =
-        ping(&world, 0, "minion-1").await.expect_err("a pending minion is no target").to_string();
+    let refused = ping(&test_cluster, 0, "minion-1")
+        .await
+        .expect_err("a pending minion is no target")
+        .to_string();
     assert!(refused.contains("No minions matched the target"), "{refused}");
-    assert_eq!(decide(&world, 1, "accept", "minion-1").await?.changed.len(), 1);
+    assert_eq!(decide(&test_cluster, 1, "accept", "minion-1").await?.changed.len(), 1);
 
-    wait_for_key(&mut world, 2, "minion-1", Some(KeyState::Accepted)).await?;
-    world.cluster.wait_for_connected(2, 1).await?;
-    assert_eq!(ping(&world, 2, "*").await?, ["minion-1"], "the pending one is not asked");
+    wait_for_key(&mut test_cluster, 2, "minion-1", Some(KeyState::Accepted)).await?;
+    test_cluster.cluster.wait_for_connected(2, 1).await?;
+    assert_eq!(
+        ping(&test_cluster, 2, "*").await?,
+        ["minion-1"],
+        "a pending minion is not targeted"
+    );
     Ok(())
 }
 
+/// Rejects one minion key and deletes another while a master is down, and checks that all three
+/// masters enforce both decisions. Setting a minion's `process` to `None` kills it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_down()
 -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(3, 4).await?;
-    let leader = world.leader(0).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(3, 4).await?;
+    let leader = test_cluster.leader(0).await?;
     let offline = (leader + 1) % 3;
     let follower = (leader + 2) % 3;
-    world.kill_master(offline)?;
-    world.cluster.wait_for_connected(follower, 4).await?;
+    test_cluster.kill_master(offline)?;
+    test_cluster.cluster.wait_for_connected(follower, 4).await?;
 
     // Reject one key at a follower. The minion's session must end, whichever master holds it.
-    assert_eq!(decide(&world, follower, "reject", "minion-1").await?.changed.len(), 1);
+    assert_eq!(decide(&test_cluster, follower, "reject", "minion-1").await?.changed.len(), 1);
 
     // Stop the second minion before deleting its key, or it would enrol again at once.
-    world.cluster.fleet.minions[1].process = None;
-    assert_eq!(decide(&world, leader, "delete", "minion-2").await?.changed.len(), 1);
+    test_cluster.cluster.fleet.minions[1].process = None;
+    assert_eq!(decide(&test_cluster, leader, "delete", "minion-2").await?.changed.len(), 1);
 
     for master in [leader, follower] {
         let others = |list: &MinionList| list.minions.len() == 2;
-        world.cluster.wait(master, "two accepted minions", "/v1/minions", others).await?;
+        test_cluster.cluster.wait(master, "two accepted minions", "/v1/minions", others).await?;
         assert_eq!(
-            ping(&world, master, "*").await?,
+            ping(&test_cluster, master, "*").await?,
             ["minion-3", "minion-4"],
             "at master {}",
             master + 1
@@ -137,24 +152,24 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
     }
 
     // The master that was offline learns of both decisions.
-    world.start_master(offline)?;
-    world.cluster.wait_for_voters(3).await?;
-    wait_until_forgotten(&mut world, offline, "minion-2").await?;
-    wait_for_key(&mut world, offline, "minion-1", Some(KeyState::Rejected)).await?;
+    test_cluster.start_master(offline)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
+    wait_until_forgotten(&mut test_cluster, offline, "minion-2").await?;
+    wait_for_key(&mut test_cluster, offline, "minion-1", Some(KeyState::Rejected)).await?;
     assert_eq!(
-        ping(&world, offline, "*").await?,
+        ping(&test_cluster, offline, "*").await?,
         ["minion-3", "minion-4"],
-        "on the master that was away"
+        "on the master that was offline"
     );
 
     // After a restart, the deleted minion enrols again and is pending. The rejected one is still
     // refused.
-    world.cluster.fleet.start_minion(1)?;
-    wait_for_key(&mut world, offline, "minion-2", Some(KeyState::Pending)).await?;
-    world.cluster.fleet.minions[0].process = None;
-    world.cluster.fleet.start_minion(0)?;
+    test_cluster.cluster.fleet.start_minion(1)?;
+    wait_for_key(&mut test_cluster, offline, "minion-2", Some(KeyState::Pending)).await?;
+    test_cluster.cluster.fleet.minions[0].process = None;
+    test_cluster.cluster.fleet.start_minion(0)?;
 
-    let log = world.cluster.fleet.minions[0].dir.join("log");
+    let log = test_cluster.cluster.fleet.minions[0].dir.join("log");
     let logged = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected")
         {
@@ -164,38 +179,40 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
 
     tokio::time::timeout(Duration::from_secs(20), logged)
         .await
-        .map_err(|_| anyhow::anyhow!("the minion says that it is rejected"))?;
-    wait_for_key(&mut world, follower, "minion-1", Some(KeyState::Rejected)).await?;
+        .map_err(|_| anyhow::anyhow!("the minion did not log its rejection"))?;
+    wait_for_key(&mut test_cluster, follower, "minion-1", Some(KeyState::Rejected)).await?;
     Ok(())
 }
 
+/// Checks that a minion with another minion's id gets no jobs, and that a minion with the wrong CA
+/// fingerprint does not trust the master. Setting a minion's `process` to `None` kills it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         minions: 2,
         ..RealClusterOptions::default()
     })
     .await?;
-    let pin = world.cluster.ca_fingerprint.clone();
-    world.cluster.fleet.write_minion_config(0, &pin)?;
-    world.cluster.fleet.start_minion(0)?;
-    wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
-    world.cluster.accept_all(0).await?;
-    world.cluster.wait_for_connected(0, 1).await?;
+    let ca_fingerprint = test_cluster.cluster.ca_fingerprint.clone();
+    test_cluster.cluster.fleet.write_minion_config(0, &ca_fingerprint)?;
+    test_cluster.cluster.fleet.start_minion(0)?;
+    wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;
+    test_cluster.cluster.accept_all(0).await?;
+    test_cluster.cluster.wait_for_connected(0, 1).await?;
 
     // While the first minion is offline, the second claims its id with a different key.
-    world.cluster.fleet.minions[0].process = None;
-    world.cluster.fleet.write_minion_config(1, &pin)?;
-    let config = world.cluster.fleet.minions[1].dir.join("minion.yaml");
+    test_cluster.cluster.fleet.minions[0].process = None;
+    test_cluster.cluster.fleet.write_minion_config(1, &ca_fingerprint)?;
+    let config = test_cluster.cluster.fleet.minions[1].dir.join("minion.yaml");
     let text = std::fs::read_to_string(&config)?.replace("id: minion-2", "id: minion-1");
     std::fs::write(&config, &text)?;
-    world.cluster.fleet.start_minion(1)?;
+    test_cluster.cluster.fleet.start_minion(1)?;
     let denied = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Denied);
-    world.cluster.wait(0, "the impersonator's key to be denied", "/v1/keys", denied).await?;
+    test_cluster.cluster.wait(0, "the impersonator's key to be denied", "/v1/keys", denied).await?;
 
     let view = {
-        let mut client = world.cluster.client(0);
+        let mut client = test_cluster.cluster.client(0);
         let mut job = jobs::for_all("test.ping", &[]);
         job.ttl_ms = Some(1_500);
         jobs::run(&mut client, &job, Duration::from_secs(20)).await?
@@ -205,11 +222,12 @@ async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyh
     assert_eq!(view.missing.len(), 1, "the real one is missing, with a reason: {:?}", view.missing);
 
     // A minion that pins another CA refuses these masters, and does not even submit its key.
-    let wrong = text.replace("id: minion-1", "id: minion-9").replace(&pin, &"ab".repeat(32));
+    let wrong =
+        text.replace("id: minion-1", "id: minion-9").replace(&ca_fingerprint, &"ab".repeat(32));
     std::fs::write(&config, wrong)?;
-    world.cluster.fleet.minions[1].process = None;
-    world.cluster.fleet.start_minion(1)?;
-    let log = world.cluster.fleet.minions[1].dir.join("log");
+    test_cluster.cluster.fleet.minions[1].process = None;
+    test_cluster.cluster.fleet.start_minion(1)?;
+    let log = test_cluster.cluster.fleet.minions[1].dir.join("log");
     let logged = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().contains("CA") {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -217,8 +235,8 @@ async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyh
     };
     tokio::time::timeout(Duration::from_secs(20), logged)
         .await
-        .map_err(|_| anyhow::anyhow!("the minion names the wrong CA"))?;
-    let output = world.saltern(&[0], &["key", "list", "-o", "json"])?;
+        .map_err(|_| anyhow::anyhow!("the minion did not log the CA mismatch"))?;
+    let output = test_cluster.saltern(&[0], &["key", "list", "-o", "json"])?;
     assert!(
         !String::from_utf8_lossy(&output.stdout).contains("minion-9"),
         "{}",
@@ -234,13 +252,13 @@ async fn an_impersonator_and_a_minion_that_pins_another_ca_get_nothing() -> anyh
 /// first attempt could still take effect afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         minions: 1,
         ..RealClusterOptions::default()
     })
     .await?;
-    let socket = world.cluster.fleet.masters[0].socket();
+    let socket = test_cluster.cluster.fleet.masters[0].socket();
     let request = saltern_wire::RequestId::from_bytes([7; 16]);
     let client_with_same_id = || {
         let server = saltern_client::server::Server::Unix(socket.clone());
@@ -254,17 +272,21 @@ async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> a
     assert!(refused.contains("matches no"), "{refused}");
 
     // Now the key exists, but a retry with the same request id still changes nothing.
-    let pin = world.cluster.ca_fingerprint.clone();
-    world.cluster.fleet.write_minion_config(0, &pin)?;
-    world.cluster.fleet.start_minion(0)?;
-    wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
+    let ca_fingerprint = test_cluster.cluster.ca_fingerprint.clone();
+    test_cluster.cluster.fleet.write_minion_config(0, &ca_fingerprint)?;
+    test_cluster.cluster.fleet.start_minion(0)?;
+    wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;
     let second = client_with_same_id()
         .post::<_, KeyChanges>("/v1/keys/accept", &decision_for("minion-1"))
         .await?
         .value;
-    assert_eq!(second, KeyChanges::default(), "the first answer");
+    assert_eq!(second, KeyChanges::default(), "a retry changes nothing");
 
-    wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
-    assert_eq!(decide(&world, 0, "accept", "minion-1").await?.changed.len(), 1, "under another id");
+    wait_for_key(&mut test_cluster, 0, "minion-1", Some(KeyState::Pending)).await?;
+    assert_eq!(
+        decide(&test_cluster, 0, "accept", "minion-1").await?.changed.len(),
+        1,
+        "a new id works"
+    );
     Ok(())
 }

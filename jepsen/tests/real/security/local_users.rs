@@ -22,22 +22,24 @@ async fn start_world_readable_master() -> anyhow::Result<Option<RealCluster>> {
         return Ok(None);
     }
 
-    let world = RealCluster::start(1, 0).await?;
-    let master = &world.cluster.fleet.masters[0];
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let master = &test_cluster.cluster.fleet.masters[0];
     for path in [master.config(), master.socket()] {
-        for dir in path.ancestors().skip(1).take_while(|dir| dir.starts_with(world.dir.path())) {
+        for dir in
+            path.ancestors().skip(1).take_while(|dir| dir.starts_with(test_cluster.dir.path()))
+        {
             std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
     }
 
     std::fs::set_permissions(master.config(), Permissions::from_mode(0o644))?;
-    Ok(Some(world))
+    Ok(Some(test_cluster))
 }
 
 /// Links or copies a program or library into the test directory, and returns the new path. The
 /// original may be in root's home directory, which other users cannot read.
-fn make_accessible(world: &RealCluster, file: &Path) -> anyhow::Result<PathBuf> {
-    let public = world.dir.path().join(file.file_name().context("a file")?);
+fn make_accessible(test_cluster: &RealCluster, file: &Path) -> anyhow::Result<PathBuf> {
+    let public = test_cluster.dir.path().join(file.file_name().context("a file")?);
     if std::fs::hard_link(file.canonicalize()?, &public).is_err() {
         std::fs::copy(file, &public)?;
     }
@@ -45,34 +47,38 @@ fn make_accessible(world: &RealCluster, file: &Path) -> anyhow::Result<PathBuf> 
 }
 
 /// Runs `saltern-master` with `arguments` as root on the data directory `data`.
-fn as_root(world: &RealCluster, data: &Path, arguments: &[&str]) -> anyhow::Result<Output> {
-    let fleet = &world.cluster.fleet;
+fn as_root(test_cluster: &RealCluster, data: &Path, arguments: &[&str]) -> anyhow::Result<Output> {
+    let fleet = &test_cluster.cluster.fleet;
     let mut command = Command::new(&fleet.binaries().master);
     command.args(arguments).arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data);
-    Ok(command.env("LD_LIBRARY_PATH", world.dir.path()).output()?)
+    Ok(command.env("LD_LIBRARY_PATH", test_cluster.dir.path()).output()?)
 }
 
+/// Checks that `saltern-master`, when started by root, drops to the owner of the data directory
+/// before it works there. Otherwise that user could redirect root's writes with symbolic links.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> anyhow::Result<()> {
-    let Some(world) = start_world_readable_master().await? else { return Ok(()) };
+    let Some(test_cluster) = start_world_readable_master().await? else { return Ok(()) };
 
-    // The program runs again as the directory's owner, who must be able to load its libraries.
-    let libraries =
-        describe_output(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
+    // The program runs again as the directory's owner, who must be able to load its libraries. Make
+    // a library accessible if one of its parent directories lacks the execute bit for others.
+    let libraries = describe_output(
+        &Command::new("ldd").arg(&test_cluster.cluster.fleet.binaries().master).output()?,
+    );
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new)
     {
         if library
             .ancestors()
             .skip(1)
-            .any(|dir| dir.metadata().is_ok_and(|held| held.mode() & 1 == 0))
+            .any(|dir| dir.metadata().is_ok_and(|metadata| metadata.mode() & 1 == 0))
         {
-            make_accessible(&world, library)?;
+            make_accessible(&test_cluster, library)?;
         }
     }
 
     // Create a private directory of root, one that a link will attack, and the user's home.
     let dir = |name: &str, owner: u32, mode: u32| {
-        let path = world.dir.path().join(name);
+        let path = test_cluster.dir.path().join(name);
         std::fs::create_dir(&path)?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         chown(&path, Some(owner), Some(owner)).map(|()| path)
@@ -83,24 +89,36 @@ async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> a
     let home = dir("home", USER, 0o700)?;
     let [archive, new_key] =
         ["archive", "root.key"].map(|name| safe.join(name).display().to_string());
-    save_backup(&world, &[0], Path::new(&archive))?;
-    let held = world.cluster.fleet.root_key_arguments();
-    let init = ["init", "--root-key", &new_key, &held[2], &held[3]];
+    save_backup(&test_cluster, &[0], Path::new(&archive))?;
+
+    // These are `--root-key <file> --passphrase-file <file>`.
+    let key_arguments = test_cluster.cluster.fleet.root_key_arguments();
+    let init = ["init", "--root-key", &new_key, &key_arguments[2], &key_arguments[3]];
 
     // The user makes the data directory a link to root's directory. Root must not write there.
     symlink(&victim, home.join("link"))?;
     lchown(home.join("link"), Some(USER), Some(USER))?;
-    let refused = describe_output(&as_root(&world, &home.join("link"), &init)?);
+    let refused = describe_output(&as_root(&test_cluster, &home.join("link"), &init)?);
     ensure!(refused.contains("Permission denied") && !Path::new(&new_key).exists(), "{refused}");
 
     // The commands work although only root can read the root key and the archive.
     for (name, arguments) in [
         ("bootstrapped", &init[..]),
-        ("restored", &["restore", &archive, &held[0], &held[1], &held[2], &held[3]]),
+        (
+            "restored",
+            &[
+                "restore",
+                &archive,
+                &key_arguments[0],
+                &key_arguments[1],
+                &key_arguments[2],
+                &key_arguments[3],
+            ],
+        ),
         ("restored", &["recover", "plan"]),
         ("practice", &["restore", &archive, "--practice"]),
     ] {
-        let done = as_root(&world, &home.join(name), arguments)?;
+        let done = as_root(&test_cluster, &home.join(name), arguments)?;
         ensure!(done.status.success(), "{arguments:?}: {}", describe_output(&done));
     }
 
@@ -112,7 +130,7 @@ async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> a
 
     // The storage engine follows a link inside the data directory, but without root's permissions.
     symlink(&victim, home.join("bootstrapped/log"))?;
-    let refused = as_root(&world, &home.join("bootstrapped"), &["recover", "plan"])?;
+    let refused = as_root(&test_cluster, &home.join("bootstrapped"), &["recover", "plan"])?;
     ensure!(
         describe_output(&refused).contains("Permission denied"),
         "{}",
@@ -120,16 +138,20 @@ async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> a
     );
     ensure!(std::fs::read_dir(&victim)?.next().is_none(), "root wrote where a link led");
 
-    let by_hand = describe_output(&as_root(&world, &home, &["--inputs-on-stdin", "check"])?);
+    // `--inputs-on-stdin` is meant for the program's own second run as the owner, so root must not
+    // use it directly.
+    let by_hand = describe_output(&as_root(&test_cluster, &home, &["--inputs-on-stdin", "check"])?);
     ensure!(by_hand.contains("cannot go on as the owner of"), "{by_hand}");
     Ok(())
 }
 
+/// Checks that the connection limit of the master's Unix socket applies per user, and not per
+/// process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Result<()> {
-    let Some(world) = start_world_readable_master().await? else { return Ok(()) };
-    let cli = make_accessible(&world, &world.cluster.fleet.binaries().cli)?;
-    let socket = world.cluster.fleet.masters[0].socket();
+    let Some(test_cluster) = start_world_readable_master().await? else { return Ok(()) };
+    let cli = make_accessible(&test_cluster, &test_cluster.cluster.fleet.binaries().cli)?;
+    let socket = test_cluster.cluster.fleet.masters[0].socket();
     let list_keys_as = |user| {
         Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output()
     };
@@ -153,21 +175,24 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
 
     let other = tokio::time::timeout(SETTLE_TIMEOUT, hog)
         .await
-        .context("each process has a share of its own")??;
+        .context("the connection limit is not per user")??;
     ensure!(
         other.contains(&format!("user {USER} may not")),
-        "the master did not hear the other user: {other}"
+        "the other user got no reply: {other}"
     );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 0).await?;
-    let token = world.cluster.join_token(1).await?;
-    let data = world.dir.path().join("joiner");
-    let refused =
-        master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
+    let test_cluster = RealCluster::start(1, 0).await?;
+    let token = test_cluster.cluster.join_token(1).await?;
+    let data = test_cluster.dir.path().join("joiner");
+    let refused = master_command(
+        &test_cluster,
+        0,
+        &["join", &token, "--data-dir", &data.display().to_string()],
+    )?;
     let output = describe_output(&refused);
     ensure!(
         refused.status.code() == Some(64) && output.contains("sees a token on the command line"),

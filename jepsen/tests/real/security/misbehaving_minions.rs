@@ -41,16 +41,17 @@ use tokio::task::JoinSet;
 /// The number of well-behaved minions.
 const MINIONS: usize = 300;
 
-/// The minimum number of quiet rounds, and of rounds under attack. More rounds follow until the
-/// medians are acceptable.
+/// The minimum number of rounds of jobs to time without an attack, and likewise under attack. More
+/// rounds follow until the median latencies are acceptable.
 const ROUNDS_MIN: usize = 3;
 
-/// The maximum number of quiet rounds, and of rounds under attack. This many suffice to distinguish
-/// passing load on the machine from the effect of the offenders.
+/// The maximum number of rounds of jobs to time without an attack, and likewise under attack. This
+/// many suffice to distinguish passing load on the machine from the effect of the misbehaving
+/// minions.
 const ROUNDS_MAX: usize = 9;
 
-/// The minimum numbers of returns and of connections that the offenders must produce for the test
-/// to count.
+/// The minimum numbers of returns and of connections that the misbehaving minions must produce for
+/// the test to count.
 const ATTACK_VOLUME_MIN: (u64, u64) = (2_000, 1_000);
 
 /// The number of jobs in a round. Most target a single well-behaved minion, and some target all.
@@ -64,8 +65,8 @@ const WIDE_EVERY: usize = 10;
 /// because masters, minions and offenders share two cores with other programs.
 const NOISE_FLOOR: Duration = Duration::from_millis(60);
 
-/// The interval at which an offender pings its master between attacks, to keep its session open. It
-/// is a quarter of the silence that a master tolerates.
+/// The interval at which a misbehaving minion pings its master between attacks, to keep its session
+/// open. It is a quarter of the silence that a master tolerates.
 const IDLE_PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The pause before a refused job is submitted again.
@@ -75,14 +76,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// `saltern-jepsen attack`.
 const GROWTH_KIB: u64 = 64 * 1024;
 
-/// The source address of the offender that opens a thousand connections.
+/// The source address of the attacker that opens a thousand connections.
 const HOG_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
 
-/// The source address of the offender that sends garbage.
+/// The source address of the attacker that sends garbage.
 const RUBBISH_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
 
-/// The state shared by the offenders' tasks: their target, an on/off switch, and counts of their
-/// actions.
+/// The state shared by the tasks that play misbehaving minions: their target, an on/off switch, and
+/// counts of their actions.
 struct AttackState {
     /// The address of the first master's session port.
     session: SocketAddr,
@@ -109,7 +110,8 @@ impl AttackState {
         }
     }
 
-    /// Returns whether the offenders have sent enough returns and opened enough connections.
+    /// Returns whether the misbehaving minions have sent enough returns and opened enough
+    /// connections.
     fn reached_minimum_volume(&self) -> bool {
         self.returns.load(Relaxed) >= ATTACK_VOLUME_MIN.0
             && self.connections.load(Relaxed) >= ATTACK_VOLUME_MIN.1
@@ -120,13 +122,13 @@ impl AttackState {
 /// arbitrary messages. The key is derived from `name`, and the caller must have it accepted.
 ///
 /// Fails if `name` is not a valid minion id, or if the connection or the handshake fails.
-pub async fn open_rogue_session(world: &RealCluster, name: &str) -> anyhow::Result<Session> {
-    let fleet = &world.cluster.fleet;
+pub async fn open_rogue_session(test_cluster: &RealCluster, name: &str) -> anyhow::Result<Session> {
+    let fleet = &test_cluster.cluster.fleet;
     let credentials = MinionCredentials {
         identity: Identity::from_seed(*blake3::hash(name.as_bytes()).as_bytes()),
         minion: MinionId::new(name)?,
         expectation: MasterRequirements {
-            ca: world.cluster.ca_fingerprint.parse()?,
+            ca: test_cluster.cluster.ca_fingerprint.parse()?,
             cluster: None,
             generation_min: 0,
         },
@@ -168,6 +170,8 @@ async fn flood_with_returns(attack_state: Arc<AttackState>, session: Session) {
 
         for sequence in 1..u64::MAX {
             attack_state.wait_for_attack_with_pings(&mut sender).await;
+
+            // Invent 500 distinct job ids, 100 µs apart. The base time and the 7 are arbitrary.
             let jids = (0..500).map(|number| {
                 let time = LogicalTime::from_unix_micros(
                     1_795_392_390_000_000 + (sequence * 500 + number) * 100,
@@ -247,13 +251,13 @@ async fn send_rubbish(attack_state: Arc<AttackState>) {
 /// Submits `job` at the given master, and returns the time until all returns are committed. Fails
 /// unless exactly `minions` minions return success.
 async fn time_job(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     job: &SubmitJobRequest,
     minions: usize,
 ) -> anyhow::Result<Duration> {
     let clock = SystemClock::new();
-    let mut client = world.cluster.client(master);
+    let mut client = test_cluster.cluster.client(master);
     let mut returned = 0;
     let mut jid = None;
     let follow = async {
@@ -271,7 +275,9 @@ async fn time_job(
             match serde_json::from_str(&events.next().await?.data)? {
                 JobEvent::Return { view, .. } if view.success => returned += 1,
                 JobEvent::Done { .. } => return anyhow::Ok(()),
-                other => anyhow::bail!("{jid}: {other:?}"),
+                other @ (JobEvent::Return { .. } | JobEvent::Missing(_) | JobEvent::Batch(_)) => {
+                    anyhow::bail!("{jid}: {other:?}")
+                }
             }
         }
     };
@@ -286,7 +292,7 @@ async fn time_job(
 
 /// Runs one round of ping jobs. Returns the 99th percentile of their latencies, first for jobs to a
 /// single minion and then for jobs to all. The round's `number` varies the choice of minions.
-async fn run_round(world: &RealCluster, number: usize) -> anyhow::Result<[Duration; 2]> {
+async fn run_round(test_cluster: &RealCluster, number: usize) -> anyhow::Result<[Duration; 2]> {
     let mut latencies = [Vec::new(), Vec::new()];
     for index in 0..JOBS {
         let wide = index % WIDE_EVERY == 0;
@@ -294,7 +300,7 @@ async fn run_round(world: &RealCluster, number: usize) -> anyhow::Result<[Durati
         let expression = if wide { "web-*" } else { neighbour.as_str() };
         let job = jobs::job(TargetKind::Glob, expression, "test.ping", &[]);
         let minions = if wide { MINIONS } else { 1 };
-        latencies[usize::from(wide)].push(time_job(world, index % 3, &job, minions).await?);
+        latencies[usize::from(wide)].push(time_job(test_cluster, index % 3, &job, minions).await?);
     }
 
     latencies.iter_mut().for_each(|latencies| latencies.sort());
@@ -325,11 +331,11 @@ impl Drop for EventWatcher {
 
 /// Starts a process that writes the given master's notices about misbehaving peers to `file`.
 fn watch_events(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     file: &std::path::Path,
 ) -> anyhow::Result<EventWatcher> {
-    let fleet = &world.cluster.fleet;
+    let fleet = &test_cluster.cluster.fleet;
     let child = Command::new(&fleet.binaries().cli)
         .args(["event", "watch", "--tag", "saltern/notice/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", format!("unix://{}", fleet.masters[master].socket().display()))
@@ -340,9 +346,10 @@ fn watch_events(
 }
 
 /// Returns the raw HTTP response of the given master's `/metrics`.
-fn metrics(world: &RealCluster, master: usize) -> anyhow::Result<String> {
-    let mut stream =
-        std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
+fn metrics(test_cluster: &RealCluster, master: usize) -> anyhow::Result<String> {
+    let mut stream = std::os::unix::net::UnixStream::connect(
+        test_cluster.cluster.fleet.masters[master].socket(),
+    )?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
@@ -351,24 +358,25 @@ fn metrics(world: &RealCluster, master: usize) -> anyhow::Result<String> {
 }
 
 /// Returns the path of the file that collects the given master's notices about misbehaving peers.
-fn notices_file(world: &RealCluster, master: usize) -> std::path::PathBuf {
-    world.dir.path().join(format!("notices-{}", master + 1))
+fn notices_file(test_cluster: &RealCluster, master: usize) -> std::path::PathBuf {
+    test_cluster.dir.path().join(format!("notices-{}", master + 1))
 }
 
 /// Returns whether the master has published an event that names `offender`, and has a non-zero
 /// metric, each with one of `labels` as the reason.
 fn has_reported(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     offender: &str,
     labels: &[&str],
 ) -> anyhow::Result<bool> {
-    let has_event = std::fs::read_to_string(notices_file(world, master))?.lines().any(|line| {
-        line.contains(&format!("\"who\":\"{offender}\""))
-            && labels.iter().any(|label| line.contains(label))
-    });
+    let has_event =
+        std::fs::read_to_string(notices_file(test_cluster, master))?.lines().any(|line| {
+            line.contains(&format!("\"who\":\"{offender}\""))
+                && labels.iter().any(|label| line.contains(label))
+        });
 
-    let counted = metrics(world, master)?.lines().any(|line| {
+    let counted = metrics(test_cluster, master)?.lines().any(|line| {
         let labelled = labels.iter().any(|label| line.contains(&format!("=\"{label}\"")));
         labelled
             && line
@@ -382,7 +390,7 @@ fn has_reported(
 /// Waits until one of `masters` has reported `offender` in an event and a metric, with one of
 /// `labels` as the reason.
 async fn wait_until_reported(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     masters: &[usize],
     offender: &str,
     labels: &[&str],
@@ -390,7 +398,7 @@ async fn wait_until_reported(
     let poll = async {
         loop {
             for master in masters {
-                if has_reported(world, *master, offender, labels)? {
+                if has_reported(test_cluster, *master, offender, labels)? {
                     return anyhow::Ok(());
                 }
             }
@@ -401,7 +409,7 @@ async fn wait_until_reported(
     let waited = tokio::time::timeout(SETTLE_TIMEOUT, poll).await;
     waited.with_context(|| {
         let events = masters.iter().map(|master| {
-            std::fs::read_to_string(notices_file(world, *master)).unwrap_or_default()
+            std::fs::read_to_string(notices_file(test_cluster, *master)).unwrap_or_default()
         });
         format!(
             "waited for {offender} to be named for {labels:?}; events:\n{}",
@@ -410,25 +418,30 @@ async fn wait_until_reported(
     })?
 }
 
+/// Checks that five misbehaving peers neither slow down jobs on well-behaved minions nor bloat the
+/// masters, and that each is reported.
+///
+/// The offenders flood returns, never read replies, hog connections, send garbage, and freeze. The
+/// well-behaved minions are a swarm: many simulated minions in one process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> anyhow::Result<()> {
-    let world = RealCluster::start_with(RealClusterOptions {
+    let test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: 1,
         master_extra: SLOW_ELECTIONS.into(),
         ..RealClusterOptions::default()
     })
     .await?;
-    let mut fleet = swarm::attach(&world, MINIONS, "").await?;
-    let flooding_session = open_rogue_session(&world, "rogue-flood").await?;
-    let deaf_session = open_rogue_session(&world, "rogue-deaf").await?;
-    world.cluster.accept_all(0).await?;
+    let mut fleet = swarm::attach(&test_cluster, MINIONS, "").await?;
+    let flooding_session = open_rogue_session(&test_cluster, "rogue-flood").await?;
+    let deaf_session = open_rogue_session(&test_cluster, "rogue-deaf").await?;
+    test_cluster.cluster.accept_all(0).await?;
     let _watching: Vec<EventWatcher> = (0..3)
-        .map(|master| watch_events(&world, master, &notices_file(&world, master)))
+        .map(|master| watch_events(&test_cluster, master, &notices_file(&test_cluster, master)))
         .collect::<anyhow::Result<_>>()?;
     let session = SocketAddr::from((
-        world.cluster.fleet.masters[0].address,
-        world.cluster.fleet.ports().session,
+        test_cluster.cluster.fleet.masters[0].address,
+        test_cluster.cluster.fleet.ports().session,
     ));
 
     // Start four offenders, which wait for the first attack round. The fifth is the real minion.
@@ -448,19 +461,19 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
     offenders.spawn(send_rubbish(Arc::clone(&attack_state)));
 
     // Warm up the masters before measuring their memory.
-    run_round(&world, 0).await?;
-    let before = memory(&world);
-    let stuck = world.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
+    run_round(&test_cluster, 0).await?;
+    let before = memory(&test_cluster);
+    let stuck = test_cluster.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
     stuck.freeze();
 
     // Offer the frozen minion a job. The job stays in its socket buffers, and expires long before
     // the minion is thawed.
-    let late = world.dir.path().join("late");
+    let late = test_cluster.dir.path().join("late");
     let touch = Value::String(format!("touch {}", late.display()));
-    let stuck = world.cluster.fleet.minions[0].id.clone();
+    let stuck = test_cluster.cluster.fleet.minions[0].id.clone();
     let mut offered = jobs::job(TargetKind::Glob, &stuck, "cmd.run", &[touch]);
     offered.ttl_ms = Some(3_000);
-    let offered = jobs::submit(&mut world.cluster.client(0), &offered).await?.jid;
+    let offered = jobs::submit(&mut test_cluster.cluster.client(0), &offered).await?.jid;
 
     // Alternate quiet rounds and attack rounds. Each array holds the latencies of jobs to one
     // minion, then those of jobs to all.
@@ -470,7 +483,7 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
         for (rounds, is_attack) in [(&mut quiet, false), (&mut busy, true)] {
             attack_switch.send_replace(is_attack);
             tokio::time::sleep(Duration::from_millis(300)).await;
-            for (rounds, took) in rounds.iter_mut().zip(run_round(&world, number).await?) {
+            for (rounds, took) in rounds.iter_mut().zip(run_round(&test_cluster, number).await?) {
                 rounds.push(took);
             }
         }
@@ -481,7 +494,7 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
         }
     }
 
-    let after = memory(&world);
+    let after = memory(&test_cluster);
     println!(
         "{} returns, {} connections and {} pieces of rubbish meanwhile; \
          masters had {before:?} KiB and have {after:?}",
@@ -527,10 +540,10 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
         (&[0], rubbish.as_str(), vec!["bad_greeting"]),
         (&[0, 1, 2], stuck.as_str(), vec!["session_silent"]),
     ] {
-        wait_until_reported(&world, masters, offender, &labels).await?;
+        wait_until_reported(&test_cluster, masters, offender, &labels).await?;
     }
 
-    let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE_TIMEOUT).await?;
+    let view = jobs::wait(&mut test_cluster.cluster.client(0), offered, SETTLE_TIMEOUT).await?;
     ensure!(
         view.missing.iter().all(|missing| missing.state == Progress::Expired),
         "{:?}",
@@ -538,15 +551,15 @@ async fn five_offenders_do_not_disturb_other_minions_and_each_is_reported() -> a
     );
 
     // After it is thawed, the minion works again but does not run the expired job.
-    world.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
+    test_cluster.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
     let ping = jobs::job(TargetKind::Glob, &stuck, "test.ping", &[]);
-    time_job(&world, 0, &ping, 1).await.context("it goes on")?;
-    let view = jobs::look_up(&mut world.cluster.client(0), offered).await?;
-    ensure!(!late.exists() && view.returns.is_empty(), "it ran what was over: {:?}", view.returns);
+    time_job(&test_cluster, 0, &ping, 1).await.context("pinging the thawed minion")?;
+    let view = jobs::look_up(&mut test_cluster.cluster.client(0), offered).await?;
+    ensure!(!late.exists() && view.returns.is_empty(), "the expired job ran: {:?}", view.returns);
 
     // No well-behaved minion lost its session.
-    let figures = fleet.figures().await?;
-    ensure!(figures.ready == MINIONS && figures.lost == 0, "the fleet noticed: {figures:?}");
+    let stats = fleet.figures().await?;
+    ensure!(stats.ready == MINIONS && stats.lost == 0, "other minions were affected: {stats:?}");
     fleet.quit().await?;
     Ok(())
 }

@@ -25,8 +25,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const SECRET: &str = "hunter2-of-minion-2";
 
 /// Runs `saltern token create` with `arguments`, and returns the new token.
-fn create_token(world: &RealCluster, arguments: &[&str]) -> anyhow::Result<String> {
-    let made = world.saltern(&[0], &[&["token", "create"][..], arguments].concat())?;
+fn create_token(test_cluster: &RealCluster, arguments: &[&str]) -> anyhow::Result<String> {
+    let made = test_cluster.saltern(&[0], &[&["token", "create"][..], arguments].concat())?;
     ensure!(made.status.success(), "{}", describe_output(&made));
     Ok(text(&made))
 }
@@ -36,12 +36,14 @@ fn jid_in(output: &str) -> anyhow::Result<JobId> {
     Ok(output.split_whitespace().last().context("it says something")?.parse()?)
 }
 
+/// Checks that a token limited to one minion learns nothing of another, and that `allow_tgt` hides
+/// a mine value from other minions. Exit code 77 means permission denied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() -> anyhow::Result<()>
 {
-    let world = RealCluster::start(1, 2).await?;
+    let test_cluster = RealCluster::start(1, 2).await?;
     let as_admin = |arguments: &[&str]| -> anyhow::Result<String> {
-        let output = world.saltern(&[0], arguments)?;
+        let output = test_cluster.saltern(&[0], arguments)?;
         ensure!(output.status.success(), "{arguments:?}: {}", describe_output(&output));
         Ok(text(&output))
     };
@@ -49,7 +51,7 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
     // Put the secret into a job of minion-2, and into a mine value that only minion-2 may read.
     let jid = as_admin(&["run", "minion-2", "test.echo", SECRET, "--async"])?;
     let jid = jid_in(&jid)?.to_string();
-    jobs::wait(&mut world.cluster.client(0), jid.parse()?, WAIT_TIMEOUT).await?;
+    jobs::wait(&mut test_cluster.cluster.client(0), jid.parse()?, WAIT_TIMEOUT).await?;
 
     as_admin(&[
         "run",
@@ -73,14 +75,14 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
     // Tokens limited to minion-1 get lists without minion-2, and direct reads are refused.
     let operator = ["ci", "--role", "operator", "--function", "test.*", "--target", "minion-1"];
     let viewer = ["eve", "--role", "viewer", "--target", "minion-1"];
-    for token in [create_token(&world, &operator)?, create_token(&world, &viewer)?] {
+    for token in [create_token(&test_cluster, &operator)?, create_token(&test_cluster, &viewer)?] {
         for arguments in [
             &["minion", "list", "-o", "json"][..],
             &["key", "list", "-o", "json"],
             &["job", "list", "-o", "json"],
             &["mine", "get", "*", "api_key", "-o", "json"],
         ] {
-            let output = saltern(&world, 0, &token, arguments)?;
+            let output = saltern(&test_cluster, 0, &token, arguments)?;
             let printed = describe_output(&output);
             ensure!(
                 output.status.code().is_some_and(|code| code != 77),
@@ -92,11 +94,11 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
             );
         }
 
-        let own = saltern(&world, 0, &token, &["minion", "list", "-o", "json"])?;
+        let own = saltern(&test_cluster, 0, &token, &["minion", "list", "-o", "json"])?;
         ensure!(text(&own).contains("minion-1"), "{}", describe_output(&own));
 
         for arguments in [&["job", "show", &jid][..], &["minion", "show", "minion-2"], &["audit"]] {
-            let output = saltern(&world, 0, &token, arguments)?;
+            let output = saltern(&test_cluster, 0, &token, arguments)?;
             let printed = describe_output(&output);
             let refused =
                 output.status.code() == Some(77) && printed.contains("its targets are minion-1");
@@ -107,12 +109,15 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
     // A minion reads another's mine value only if `allow_tgt` permits that or is not set.
     let read =
         |minion: &str, name: &str| as_admin(&["run", minion, "mine.get", "*", name, "-o", "json"]);
-    ensure!(read("minion-2", "api_key")?.contains(SECRET), "its own reader does");
-    ensure!(!read("minion-1", "api_key")?.contains(SECRET), "no other minion does");
-    ensure!(read("minion-1", "open")?.contains("for-all-minions"), "without readers, all do");
+    ensure!(read("minion-2", "api_key")?.contains(SECRET), "minion-2 must see its own value");
+    ensure!(!read("minion-1", "api_key")?.contains(SECRET), "minion-1 must not see the value");
+    ensure!(
+        read("minion-1", "open")?.contains("for-all-minions"),
+        "an unrestricted value is public"
+    );
     ensure!(
         as_admin(&["mine", "get", "*", "api_key", "-o", "json"])?.contains(SECRET),
-        "operators do"
+        "an admin must see the value"
     );
     Ok(())
 }
@@ -122,11 +127,12 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
 ///
 /// Fails if the connection or the exchange fails. An HTTP error status is not a failure.
 pub async fn raw_http_request(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     head: &str,
     body: &str,
 ) -> anyhow::Result<String> {
-    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+    let testbed =
+        Testbed::new(&test_cluster.cluster.fleet, test_cluster.cluster.ca_fingerprint.parse()?);
     Ok(RawTlsClient::new(&testbed)?
         .request(testbed.targets[0].api, head, body, &mut AttackRng::new(1, 1))
         .await?
@@ -135,8 +141,13 @@ pub async fn raw_http_request(
 
 /// Sends an HTTP request to the first master's API port, and returns the connection without reading
 /// the response.
-async fn send(world: &RealCluster, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
-    let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
+async fn send(
+    test_cluster: &RealCluster,
+    head: &str,
+    body: &str,
+) -> anyhow::Result<TlsStream<TcpStream>> {
+    let testbed =
+        Testbed::new(&test_cluster.cluster.fleet, test_cluster.cluster.ca_fingerprint.parse()?);
     RawTlsClient::new(&testbed)?
         .send(testbed.targets[0].api, head, body, &mut AttackRng::new(1, 1))
         .await
@@ -156,42 +167,48 @@ fn status(response: &str) -> &str {
     response.split(' ').nth(1).unwrap_or_default()
 }
 
+/// Checks that signing out of the web UI invalidates the session cookie and closes its streams, and
+/// that revoking an API token kills its queued jobs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_out_and_revoking_a_token_end_access_at_once() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(1, 1).await?;
-    let bearer =
-        create_token(&world, &["ci", "--role", "operator", "--function", "*", "--target", "*"])?;
+    let mut test_cluster = RealCluster::start(1, 1).await?;
+    let bearer = create_token(
+        &test_cluster,
+        &["ci", "--role", "operator", "--function", "*", "--target", "*"],
+    )?;
 
     // Metrics require a token.
     let metrics_request =
         |token: &str| format!("GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}");
-    assert_eq!(status(&raw_http_request(&world, "GET /metrics HTTP/1.1", "").await?), "401");
+    assert_eq!(status(&raw_http_request(&test_cluster, "GET /metrics HTTP/1.1", "").await?), "401");
     ensure!(
-        raw_http_request(&world, &metrics_request(&bearer), "").await?.contains("# EOF"),
-        "any token holder reads them"
+        raw_http_request(&test_cluster, &metrics_request(&bearer), "").await?.contains("# EOF"),
+        "any token must be able to read metrics"
     );
 
     // An operator signs in, a thief copies the cookie, and the owner signs out.
     let signed_in =
-        raw_http_request(&world, "POST /ui/login HTTP/1.1", &format!("token={bearer}")).await?;
+        raw_http_request(&test_cluster, "POST /ui/login HTTP/1.1", &format!("token={bearer}"))
+            .await?;
     assert_eq!(status(&signed_in), "303", "{signed_in}");
 
     let cookie = format!("Cookie: __Host-saltern={}", between(&signed_in, "__Host-saltern=", ";")?);
     let jobs_request = format!("GET /ui/jobs HTTP/1.1\r\n{cookie}");
-    let page = raw_http_request(&world, &jobs_request, "").await?;
+    let page = raw_http_request(&test_cluster, &jobs_request, "").await?;
     assert_eq!(status(&page), "200");
 
     // Open an event stream with the cookie, then sign out.
+    // The logout form carries a key against cross-site requests.
     let form = between(&page, "action=\"/ui/logout\"", "</form>")?;
     let key = between(between(form, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
     let mut events =
-        send(&world, &format!("GET /ui/stream/events HTTP/1.1\r\n{cookie}"), "").await?;
+        send(&test_cluster, &format!("GET /ui/stream/events HTTP/1.1\r\n{cookie}"), "").await?;
     let mut status_line = [0; 12];
     events.read_exact(&mut status_line).await?;
     assert_eq!(&status_line, b"HTTP/1.1 200");
 
     let signed_out = raw_http_request(
-        &world,
+        &test_cluster,
         &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"),
         &format!("form_key={key}"),
     )
@@ -200,19 +217,19 @@ async fn signing_out_and_revoking_a_token_end_access_at_once() -> anyhow::Result
 
     // The stream is closed, and the copied cookie no longer works.
     read_until_closed(events).await.context("the stream outlives the session")?;
-    let again = raw_http_request(&world, &jobs_request, "").await?;
+    let again = raw_http_request(&test_cluster, &jobs_request, "").await?;
     ensure!(
         status(&again) == "303" && again.contains("/ui/login"),
         "the copy still opens the page: {again}"
     );
 
     // Queue a job for an offline minion, and revoke the job's token before the minion returns.
-    world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+    test_cluster.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
 
-    let mark = world.dir.path().join("ran");
+    let mark = test_cluster.dir.path().join("ran");
     let touch_command = format!("touch {}", mark.display());
     let queued = saltern(
-        &world,
+        &test_cluster,
         0,
         &bearer,
         &["run", "minion-1", "cmd.run", &touch_command, "--queue", "1h", "--async"],
@@ -220,14 +237,15 @@ async fn signing_out_and_revoking_a_token_end_access_at_once() -> anyhow::Result
 
     ensure!(queued.status.success(), "{}", describe_output(&queued));
     let jid = jid_in(&text(&queued))?;
-    let revoked = world.saltern(&[0], &["token", "revoke", "ci"])?;
+    let revoked = test_cluster.saltern(&[0], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", describe_output(&revoked));
 
     // The job is killed instead of being delivered.
-    world.cluster.fleet.start_minion(0)?;
-    world.cluster.wait_for_connected(0, 1).await?;
-    jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), WAIT_TIMEOUT).await?;
-    let view = jobs::wait(&mut world.cluster.client(0), jid, WAIT_TIMEOUT).await?;
+    test_cluster.cluster.fleet.start_minion(0)?;
+    test_cluster.cluster.wait_for_connected(0, 1).await?;
+    jobs::run(&mut test_cluster.cluster.client(0), &jobs::for_all("test.ping", &[]), WAIT_TIMEOUT)
+        .await?;
+    let view = jobs::wait(&mut test_cluster.cluster.client(0), jid, WAIT_TIMEOUT).await?;
     assert_eq!(
         (view.summary.state, view.missing[0].state),
         (JobState::Done, Progress::Killed),
@@ -237,16 +255,19 @@ async fn signing_out_and_revoking_a_token_end_access_at_once() -> anyhow::Result
     Ok(())
 }
 
+/// Checks that `--call` limits a token to the arguments that match its regular expressions. Other
+/// calls exit with 77 (permission denied), including one that reaches `cmd.run` through
+/// `mine.send`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_may_run_a_function_only_with_the_permitted_arguments() -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
+    let test_cluster = RealCluster::start(1, 1).await?;
     let call = "{function: cmd.run, args: ['echo [a-z]+'], kwargs: {timeout: '[0-9]*'}}";
     let bearer = create_token(
-        &world,
+        &test_cluster,
         &["ci", "--role", "operator", "--function", "mine.send", "--call", call, "--target", "*"],
     )?;
     let run = |arguments: &[&str]| {
-        saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], arguments].concat())
+        saltern(&test_cluster, 0, &bearer, &[&["run", "-t", "120", "minion-1"], arguments].concat())
     };
     check_command_output(
         "allowed",
@@ -271,11 +292,14 @@ async fn a_token_may_run_a_function_only_with_the_permitted_arguments() -> anyho
     Ok(())
 }
 
+/// Checks that deeply nested values can be printed, and that a minion cannot send control
+/// characters to the operator's terminal. A value beyond the nesting limit exits with 64 (usage
+/// error).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deep_values_and_control_characters_are_printed_safely_in_every_format()
 -> anyhow::Result<()> {
-    let world = RealCluster::start(1, 1).await?;
-    let shell = Shell::of(&world)?;
+    let test_cluster = RealCluster::start(1, 1).await?;
+    let shell = Shell::of(&test_cluster)?;
 
     // Store a value at the nesting limit of 64, with a terminal escape and a bidirectional override
     // in it.
@@ -318,6 +342,8 @@ async fn deep_values_and_control_characters_are_printed_safely_in_every_format()
     Ok(())
 }
 
+/// Checks that audit entries reach `audit_file` and `audit_syslog`, and that each export continues
+/// where it stopped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() -> anyhow::Result<()>
 {
@@ -325,24 +351,24 @@ async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() ->
     let file = dir.path().join("audit.log").display().to_string();
     let socket = dir.path().join("syslog");
     let master_extra = format!("audit_file: {file}\naudit_syslog: {}\n", socket.display());
-    let mut world = RealCluster::start_masters_only(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 1,
         master_extra,
         ..RealClusterOptions::default()
     })
     .await?;
-    let shell = Shell::of(&world)?;
+    let shell = Shell::of(&test_cluster)?;
     for name in ["first", "second"] {
-        create_token(&world, &[name, "--role", "viewer"])?;
+        create_token(&test_cluster, &[name, "--role", "viewer"])?;
         shell.retry(&format!("grep 'token.create.*{name}' {file}"))?;
     }
 
     // Rotate the file and start syslog only now. The new file gets only new entries, while syslog
     // also gets those that it missed.
-    world.kill_master(0)?;
+    test_cluster.kill_master(0)?;
     shell.run(&format!("mv {file} {file}.1"))?;
     let syslog = tokio::net::UnixDatagram::bind(&socket)?;
-    world.start_master(0)?;
+    test_cluster.start_master(0)?;
     shell.retry("saltern config set job_ttl_ms 77777")?;
     shell.retry(&format!("grep 77777 {file} && ! grep first {file}"))?;
     let mut received = String::new();
@@ -352,6 +378,7 @@ async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() ->
         received += std::str::from_utf8(&bytes[..len])?;
     }
 
+    // `<85>` is the syslog priority for facility authpriv and severity notice.
     ensure!(
         received.starts_with("<85>saltern-audit: {") && received.contains("first"),
         "{received}"
@@ -361,18 +388,19 @@ async fn the_audit_log_is_exported_to_a_file_and_to_syslog_which_catches_up() ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_works_without_a_quorum_and_its_proof_cannot_be_replayed() -> anyhow::Result<()> {
-    let mut world = RealCluster::start_with_slow_elections(2, 0).await?;
+    let mut test_cluster = RealCluster::start_with_slow_elections(2, 0).await?;
     let bootstrap =
-        std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
-    let made = create_token(&world, &["eve", "--role", "viewer"])?;
-    world.kill_master(1)?;
+        std::fs::read_to_string(test_cluster.cluster.fleet.masters[0].data().join("api.token"))?;
+    let made = create_token(&test_cluster, &["eve", "--role", "viewer"])?;
+    test_cluster.kill_master(1)?;
 
     for token in [bootstrap.trim(), &made] {
-        let listed = saltern(&world, 0, token, &["key", "list"])?;
+        let listed = saltern(&test_cluster, 0, token, &["key", "list"])?;
         ensure!(listed.status.success(), "{}", describe_output(&listed));
 
-        // A proof is bound to one TLS connection, so another connection must refuse it.
-        let other = send(&world, "GET /livez HTTP/1.1", "").await?;
+        // A token proof (sent instead of the token itself) is bound to one TLS connection, so
+        // another connection must refuse it.
+        let other = send(&test_cluster, "GET /livez HTTP/1.1", "").await?;
         let binding = ChannelBinding(other.get_ref().1.export_keying_material(
             [0; 32],
             EXPORTER_LABEL,
@@ -380,7 +408,7 @@ async fn a_token_works_without_a_quorum_and_its_proof_cannot_be_replayed() -> an
         )?);
         let replayed =
             format!("GET /v1/keys HTTP/1.1\r\nAuthorization: {}", TokenProof::new(token, &binding));
-        assert_eq!(status(&raw_http_request(&world, &replayed, "").await?), "401");
+        assert_eq!(status(&raw_http_request(&test_cluster, &replayed, "").await?), "401");
     }
 
     Ok(())

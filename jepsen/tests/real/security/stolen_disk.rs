@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The number of sessions that each minion must open with the thief before the test concludes that
-/// the minion does not obey. The thief presents a forged proof in every other session.
+/// The number of sessions that each minion must open with a thief posing as a master, before the
+/// test concludes that the minion does not obey it. In every other session, the thief presents a
+/// forged proof that it is still a member.
 const VISITS: u64 = 3;
 
 /// The index of the master whose disk is copied.
@@ -23,25 +24,25 @@ const STOLEN: usize = 2;
 
 /// Stops the master `STOLEN`, copies its data directory, and starts it again. Returns the path of
 /// the copy.
-async fn copy_disk(world: &mut RealCluster) -> anyhow::Result<PathBuf> {
-    world.kill_master(STOLEN)?;
-    let data = world.cluster.fleet.masters[STOLEN].data();
-    let stolen_dir = world.dir.path().join("loot");
+async fn copy_disk(test_cluster: &mut RealCluster) -> anyhow::Result<PathBuf> {
+    test_cluster.kill_master(STOLEN)?;
+    let data = test_cluster.cluster.fleet.masters[STOLEN].data();
+    let stolen_dir = test_cluster.dir.path().join("loot");
     let copied = Command::new("cp").arg("-r").arg(&data).arg(&stolen_dir).output()?;
     ensure!(copied.status.success(), "{}", describe_output(&copied));
 
-    world.start_master(STOLEN)?;
-    world.cluster.wait_for_voters(3).await?;
+    test_cluster.start_master(STOLEN)?;
+    test_cluster.cluster.wait_for_voters(3).await?;
     Ok(stolen_dir)
 }
 
 /// Pings minion-1 through an up-to-date master, which ensures that the minion has the current
 /// master list. A minion that is cut off from all masters during the change obeys the masters that
 /// it knows for up to a day (ADR 0036).
-async fn ensure_minion_has_current_master_list(world: &RealCluster) -> anyhow::Result<()> {
+async fn ensure_minion_has_current_master_list(test_cluster: &RealCluster) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.ping", &[]);
     job.target.expression = "minion-1".into();
-    let view = jobs::run(&mut world.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
+    let view = jobs::run(&mut test_cluster.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
     ensure!(view.returns.len() == 1, "{view:?}");
     Ok(())
 }
@@ -54,18 +55,18 @@ async fn ensure_minion_has_current_master_list(world: &RealCluster) -> anyhow::R
 /// or one if minion-1 knows a newer generation and so refuses the thief at once. Afterwards the
 /// real masters restart, and both minions must work for them.
 async fn check_thief_is_not_obeyed(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     stolen_dir: &Path,
     real_masters: &[usize],
     visitors: usize,
 ) -> anyhow::Result<()> {
     for number in real_masters {
-        world.kill_master(*number)?;
+        test_cluster.kill_master(*number)?;
     }
 
     // The thief sends every minion a command that would create `mark`.
-    let mark = world.dir.path().join("owned");
-    let fleet = &mut world.cluster.fleet;
+    let mark = test_cluster.dir.path().join("owned");
+    let fleet = &mut test_cluster.cluster.fleet;
     let address = Address::new(fleet.masters[STOLEN].address.to_string(), fleet.ports().session);
     let thief = Thief::start(stolen_dir, address, format!("touch {}", mark.display())).await?;
     fleet.start_minion(1)?;
@@ -83,12 +84,12 @@ async fn check_thief_is_not_obeyed(
     let clock = SystemClock::new();
     let began = clock.monotonic();
     for number in real_masters {
-        world.start_master(*number)?;
+        test_cluster.start_master(*number)?;
     }
 
-    world.cluster.wait_for_connected(real_masters[0], 2).await?;
+    test_cluster.cluster.wait_for_connected(real_masters[0], 2).await?;
     let view = jobs::run(
-        &mut world.cluster.client(real_masters[0]),
+        &mut test_cluster.cluster.client(real_masters[0]),
         &jobs::for_all("test.ping", &[]),
         SETTLE_TIMEOUT,
     )
@@ -101,95 +102,130 @@ async fn check_thief_is_not_obeyed(
     Ok(())
 }
 
+/// Checks that a thief with a copy of a removed master's disk can neither recover a cluster from it
+/// nor command minions. The root key is the operator's offline key that authorizes a recovery.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 2).await?;
-    let stolen_dir = copy_disk(&mut world).await?;
-    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let name = world.cluster.fleet.masters[STOLEN].name.clone();
-    let removed = world.saltern(&[0], &["cluster", "remove", &name, "--yes"])?;
+    let mut test_cluster = RealCluster::start(3, 2).await?;
+    let stolen_dir = copy_disk(&mut test_cluster).await?;
+
+    // Minion-2 is offline during the removal, so it does not learn of it.
+    test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+    let name = test_cluster.cluster.fleet.masters[STOLEN].name.clone();
+    let removed = test_cluster.saltern(&[0], &["cluster", "remove", &name, "--yes"])?;
     ensure!(removed.status.success(), "{}", describe_output(&removed));
 
-    world.kill_master(STOLEN)?;
-    ensure_minion_has_current_master_list(&world).await?;
+    test_cluster.kill_master(STOLEN)?;
+    ensure_minion_has_current_master_list(&test_cluster).await?;
 
     // Recovering from the copy requires the root key, and the root key of another cluster is
     // refused.
     let status =
-        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let dir = stolen_dir.display().to_string();
-    let own = world.dir.path().join("own.key").display().to_string();
+    let foreign_root_key = test_cluster.dir.path().join("own.key").display().to_string();
     let cluster = status.cluster.to_string();
-    let secret = world.cluster.fleet.root_key_arguments()[3].clone();
-    let elsewhere = world.dir.path().join("elsewhere").display().to_string();
-    let init = ["init", "--data-dir", &elsewhere, "--root-key", &own, "--passphrase-file", &secret];
-    let bootstrapped = master_command(&world, STOLEN, &init)?;
+    let passphrase_file = test_cluster.cluster.fleet.root_key_arguments()[3].clone();
+    let elsewhere = test_cluster.dir.path().join("elsewhere").display().to_string();
+    let init = [
+        "init",
+        "--data-dir",
+        &elsewhere,
+        "--root-key",
+        &foreign_root_key,
+        "--passphrase-file",
+        &passphrase_file,
+    ];
+    let bootstrapped = master_command(&test_cluster, STOLEN, &init)?;
     ensure!(bootstrapped.status.success(), "{}", describe_output(&bootstrapped));
 
-    let apply = ["recover", "apply", "--confirm", &cluster, "--data-dir", &dir, "--root-key", &own];
-    let refused =
-        master_command(&world, STOLEN, &[&apply[..], &["--passphrase-file", &secret]].concat())?;
+    let apply = [
+        "recover",
+        "apply",
+        "--confirm",
+        &cluster,
+        "--data-dir",
+        &dir,
+        "--root-key",
+        &foreign_root_key,
+    ];
+    let refused = master_command(
+        &test_cluster,
+        STOLEN,
+        &[&apply[..], &["--passphrase-file", &passphrase_file]].concat(),
+    )?;
     ensure!(
         refused.status.code() == Some(77) && describe_output(&refused).contains("nothing changed"),
         "{}",
         describe_output(&refused)
     );
 
-    check_thief_is_not_obeyed(&mut world, &stolen_dir, &[0, 1], 2).await
+    // Masters 0 and 1 are the real ones, and both minions will connect to the thief.
+    check_thief_is_not_obeyed(&mut test_cluster, &stolen_dir, &[0, 1], 2).await
 }
 
+/// Checks that a thief with a copy of a master's disk cannot command minions after `recover apply`
+/// has rebuilt the cluster from another master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 2).await?;
-    let stolen_dir = copy_disk(&mut world).await?;
-    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+    let mut test_cluster = RealCluster::start(3, 2).await?;
+    let stolen_dir = copy_disk(&mut test_cluster).await?;
+
+    // Minion-2 is offline during the recovery, so it does not learn of it.
+    test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let status =
-        world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
+        test_cluster.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     for number in 0..3 {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
     let arguments =
         ["recover", "apply", "--confirm", &status.cluster.to_string()].map(str::to_owned);
     let arguments: Vec<String> =
-        arguments.into_iter().chain(world.cluster.fleet.root_key_arguments()).collect();
-    let applied =
-        master_command(&world, 0, &arguments.iter().map(String::as_str).collect::<Vec<_>>())?;
+        arguments.into_iter().chain(test_cluster.cluster.fleet.root_key_arguments()).collect();
+    let applied = master_command(
+        &test_cluster,
+        0,
+        &arguments.iter().map(String::as_str).collect::<Vec<_>>(),
+    )?;
     ensure!(applied.status.success(), "{}", describe_output(&applied));
 
-    world.start_master(0)?;
-    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
-    world.cluster.wait_for_connected(0, 1).await?;
-    ensure_minion_has_current_master_list(&world).await?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    test_cluster.cluster.wait_for_connected(0, 1).await?;
+    ensure_minion_has_current_master_list(&test_cluster).await?;
 
-    // Recovery must have replaced the state secret.
+    // Recovery must have replaced the state secret, the key that encrypts secrets in the replicated
+    // state.
     let secret = |dir: &Path| std::fs::read(dir.join("state.secret"));
     ensure!(
-        secret(&stolen_dir)? != secret(&world.cluster.fleet.masters[0].data())?,
+        secret(&stolen_dir)? != secret(&test_cluster.cluster.fleet.masters[0].data())?,
         "the thief has the state secret"
     );
 
     // The new secret is in force, because join tokens are derived from it.
-    world.cluster.join_token(1).await?;
-    check_thief_is_not_obeyed(&mut world, &stolen_dir, &[0], 1).await
+    test_cluster.cluster.join_token(1).await?;
+
+    // Master 0 is the real one, and only minion-2 will connect to the thief.
+    check_thief_is_not_obeyed(&mut test_cluster, &stolen_dir, &[0], 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 2).await?;
-    let stolen_dir = copy_disk(&mut world).await?;
-    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
-    let archive = world.dir.path().join("backup.archive");
-    save_backup(&world, &[0], &archive)?;
+    let mut test_cluster = RealCluster::start(3, 2).await?;
+    let stolen_dir = copy_disk(&mut test_cluster).await?;
+    test_cluster.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+    let archive = test_cluster.dir.path().join("backup.archive");
+    save_backup(&test_cluster, &[0], &archive)?;
     for number in 0..3 {
-        world.kill_master(number)?;
+        test_cluster.kill_master(number)?;
     }
 
-    std::fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
-    restore_backup(&world, 0, &archive)?;
-    world.start_master(0)?;
-    world.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
-    world.cluster.wait_for_connected(0, 1).await?;
-    ensure_minion_has_current_master_list(&world).await?;
-    check_thief_is_not_obeyed(&mut world, &stolen_dir, &[0], 1).await
+    std::fs::remove_dir_all(test_cluster.cluster.fleet.masters[0].data())?;
+    restore_backup(&test_cluster, 0, &archive)?;
+    test_cluster.start_master(0)?;
+    test_cluster.cluster.wait_for_serving(0, SETTLE_TIMEOUT).await?;
+    test_cluster.cluster.wait_for_connected(0, 1).await?;
+    ensure_minion_has_current_master_list(&test_cluster).await?;
+    check_thief_is_not_obeyed(&mut test_cluster, &stolen_dir, &[0], 1).await
 }

@@ -53,13 +53,13 @@ struct PlanScenario {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_does_what_it_showed_and_offline_minions_catch_up() -> anyhow::Result<()> {
-    let world = RealCluster::start_masters_only(RealClusterOptions {
+    let test_cluster = RealCluster::start_masters_only(RealClusterOptions {
         masters: 3,
         minions: 5,
         ..RealClusterOptions::default()
     })
     .await?;
-    let mut scenario = PlanScenario { shell: Shell::of(&world)?, world };
+    let mut scenario = PlanScenario { shell: Shell::of(&test_cluster)?, world: test_cluster };
     scenario.new_minions_enrol_and_apply_highstate()?;
     let plan = scenario.a_plan_separates_drift_from_intended_changes()?;
     scenario.the_web_ui_shows_the_plan(&plan)?;
@@ -154,7 +154,7 @@ impl PlanScenario {
         ];
 
         let plan = self.plan("'*' -t 1", 3, &entries)?;
-        ensure!(self.run(disks)? == before, "looking has changed something");
+        ensure!(self.run(disks)? == before, "planning changed files");
         Ok(plan)
     }
 
@@ -163,6 +163,8 @@ impl PlanScenario {
     fn the_web_ui_shows_the_plan(&self, plan: &str) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
         let base = self.address(0);
+
+        // A plan's id begins with the 20 digits of its job id.
         let jid = &plan[..20];
         browser.open(&format!("{base}/ui/"))?;
         browser.tab_to("#token")?;
@@ -198,11 +200,14 @@ impl PlanScenario {
         Ok(())
     }
 
-    /// Applies `plan` after the leader has died and a newer state tree was pushed. Checks that
-    /// exactly the states that no longer match the plan are refused.
+    /// Applies `plan`, the id of a stored dry run, after the leader has died and a newer state tree
+    /// was pushed. Checks that exactly the states that no longer match the plan are refused.
     ///
     /// Minion-2 and minion-3 have changed since planning, minion-4 is offline now, and minion-5 was
     /// offline when the plan was made.
+    ///
+    /// The plan writes `two` and the newer tree `three`, over the earlier `one`. A manual edit
+    /// writes `mine`. `check_file_contents` lists one word for each minion.
     fn changes_since_planning_are_refused(&mut self, plan: &str) -> anyhow::Result<()> {
         self.push("three")?;
         self.world.cluster.fleet.start_minion(4)?;
@@ -247,7 +252,7 @@ impl PlanScenario {
             0,
             &["minion-1"],
         )?;
-        ensure!(!drift.contains("/colour"), "mended drift is still shown: {drift}");
+        ensure!(!drift.contains("/colour"), "fixed drift is still shown: {drift}");
 
         // A plan is also refused if a new grain gives the minion additional states.
         let plan = self.plan("minion-1", 0, &[])?;
@@ -300,8 +305,9 @@ impl PlanScenario {
             .map(drop)
     }
 
-    /// Checks that a limited token may apply a plan only on its own targets, and only if it could
-    /// have made the call that created the plan.
+    /// Checks that a limited token may apply a plan (a stored dry run) only on its own targets, and
+    /// only if it could have made the call that created the plan. Exit code 77 means permission
+    /// denied.
     fn permissions_apply_to_the_planned_call(&self) -> anyhow::Result<()> {
         self.run(
             "umask 077; saltern token create ci --role operator --function 'state.*plan' --target \
@@ -335,7 +341,8 @@ impl PlanScenario {
             .map(drop)
     }
 
-    /// Checks the exit codes and error messages for invalid commands and minion settings.
+    /// Checks the exit codes and error messages for invalid commands and minion settings. Exit code
+    /// 64 is a usage error, and 66 means missing input. `plan` is the id of a stored dry run.
     fn mistakes_get_helpful_errors(&self, plan: &str) -> anyhow::Result<()> {
         for (line, code, message) in [
             (
@@ -416,8 +423,8 @@ impl PlanScenario {
     /// Checks the content of `file` on all minions. In `expected`, commas separate the lines of one
     /// file, and spaces separate the minions.
     fn check_file_contents(&self, file: &str, expected: &str) -> anyhow::Result<()> {
-        let found = self.run(&format!("paste -sd, minion-*/{file} | xargs"))?;
-        ensure!(found == expected, "{file} is {found:?}, not {expected:?}");
+        let actual = self.run(&format!("paste -sd, minion-*/{file} | xargs"))?;
+        ensure!(actual == expected, "{file} is {actual:?}, not {expected:?}");
         Ok(())
     }
 

@@ -53,19 +53,19 @@ pub struct WriteLoad {
 
 impl WriteLoad {
     /// Starts a load of setting changes and of ping jobs for minion-1, through the given masters.
-    pub fn start(world: &RealCluster, masters: &[usize]) -> Self {
-        Self::begin(world, masters, true)
+    pub fn start(test_cluster: &RealCluster, masters: &[usize]) -> Self {
+        Self::begin(test_cluster, masters, true)
     }
 
     /// Starts a load of setting changes without jobs, through the given masters.
-    pub fn settings_only(world: &RealCluster, masters: &[usize]) -> Self {
-        Self::begin(world, masters, false)
+    pub fn settings_only(test_cluster: &RealCluster, masters: &[usize]) -> Self {
+        Self::begin(test_cluster, masters, false)
     }
 
-    fn begin(world: &RealCluster, masters: &[usize], with_jobs: bool) -> Self {
+    fn begin(test_cluster: &RealCluster, masters: &[usize], with_jobs: bool) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let written = Arc::new(AtomicU64::new(0));
-        let client = world.cluster.client_of(masters);
+        let client = test_cluster.cluster.client_of(masters);
         let task = tokio::spawn(write_until_stopped(
             client,
             with_jobs,
@@ -77,7 +77,7 @@ impl WriteLoad {
 
     /// Waits until `count` more changes of the setting have been acknowledged.
     ///
-    /// Fails if that takes longer than `SETTLE`.
+    /// Fails if that takes longer than [`SETTLE_TIMEOUT`].
     pub async fn wait_for(&self, count: u64) -> anyhow::Result<()> {
         let from = self.written.load(Ordering::Relaxed);
         let more = async {
@@ -85,7 +85,9 @@ impl WriteLoad {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SETTLE_TIMEOUT, more).await.context("the load stands still")
+        tokio::time::timeout(SETTLE_TIMEOUT, more)
+            .await
+            .context("the background load makes no progress")
     }
 
     /// Stops the load and returns all acknowledged writes.
@@ -109,6 +111,9 @@ async fn write_until_stopped(
     let mut all = AcknowledgedWrites::default();
     let ping = jobs::job(TargetKind::Glob, "minion-1", "test.ping", &[]);
     let mut value = INITIAL_TTL_MS;
+
+    // Each write is committed at a log index above `after`, the index of the previous reply, and at
+    // most `upto`, the index of its own reply.
     let mut after = 0;
     while !stop.load(Ordering::Relaxed) {
         value += 1;
@@ -147,14 +152,18 @@ pub fn shell_job(minion: &str, command: &str, ttl_ms: u64) -> SubmitJobRequest {
 ///
 /// Fails if saving or verifying fails, or if `inspect` describes the backup differently from
 /// `save`.
-pub fn save_backup(world: &RealCluster, masters: &[usize], file: &Path) -> anyhow::Result<u64> {
+pub fn save_backup(
+    test_cluster: &RealCluster,
+    masters: &[usize],
+    file: &Path,
+) -> anyhow::Result<u64> {
     let file = file.display().to_string();
-    let saved = world.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
+    let saved = test_cluster.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
     ensure!(saved.status.success(), "{}", describe_output(&saved));
 
-    let verified = world.saltern(masters, &["snapshot", "verify", &file])?;
+    let verified = test_cluster.saltern(masters, &["snapshot", "verify", &file])?;
     ensure!(verified.status.success(), "{}", describe_output(&verified));
-    let inspected = world.saltern(masters, &["snapshot", "inspect", &file, "-o", "json"])?;
+    let inspected = test_cluster.saltern(masters, &["snapshot", "inspect", &file, "-o", "json"])?;
     ensure!(
         inspected.stdout == saved.stdout,
         "{} {}",
@@ -171,30 +180,30 @@ pub fn save_backup(world: &RealCluster, masters: &[usize], file: &Path) -> anyho
 ///
 /// Fails if the program cannot be started.
 pub fn master_command(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     arguments: &[&str],
 ) -> anyhow::Result<Output> {
-    let mut command = Command::new(&world.cluster.fleet.binaries().master);
-    command.args(arguments).arg("-c").arg(world.cluster.fleet.masters[master].config());
+    let mut command = Command::new(&test_cluster.cluster.fleet.binaries().master);
+    command.args(arguments).arg("-c").arg(test_cluster.cluster.fleet.masters[master].config());
     Ok(command.output()?)
 }
 
 /// Runs `saltern-master restore` on `archive` for the given master, and returns the output whatever
 /// the exit code.
 ///
-/// `root_key` is a key file to use instead of the cluster's own. `fault` is a fault point to arm in
-/// the process, such as `log.sync.before=abort@1`.
+/// `root_key` is a key file to use instead of the cluster's own. `fault` is a failure to inject
+/// into the process, such as `log.sync.before=abort@1`, which aborts it before its first log sync.
 ///
 /// Fails if the program cannot be started.
 pub fn try_restore(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     archive: &Path,
     root_key: Option<&Path>,
     fault: Option<&str>,
 ) -> anyhow::Result<Output> {
-    let fleet = &world.cluster.fleet;
+    let fleet = &test_cluster.cluster.fleet;
     let mut key_arguments = fleet.root_key_arguments();
     if let Some(other) = root_key {
         key_arguments[1] = other.display().to_string();
@@ -215,11 +224,11 @@ pub fn try_restore(
 ///
 /// Fails if the restore fails.
 pub fn restore_backup(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     master: usize,
     archive: &Path,
 ) -> anyhow::Result<String> {
-    let output = try_restore(world, master, archive, None, None)?;
+    let output = try_restore(test_cluster, master, archive, None, None)?;
     ensure!(output.status.success(), "{}", describe_output(&output));
     Ok(String::from_utf8(output.stdout)?)
 }
@@ -231,16 +240,16 @@ pub fn restore_backup(
 ///
 /// Fails if a minion accepts a former master, or does not return to the current ones.
 pub async fn check_former_masters_are_refused(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     minions: usize,
 ) -> anyhow::Result<()> {
-    swap_data_dirs(world, "former", "now")?;
-    world.cluster.wait_for_voters(3).await?;
+    swap_data_dirs(test_cluster, "former", "now")?;
+    test_cluster.cluster.wait_for_voters(3).await?;
 
     // Wait until each minion logs a new refusal, then check that none is connected.
     let refusal = "this minion to cluster";
     for number in 0..minions {
-        let log = world.cluster.fleet.minions[number].dir.join("log");
+        let log = test_cluster.cluster.fleet.minions[number].dir.join("log");
         let old_length = std::fs::read_to_string(&log)?.len();
         let logged = async {
             loop {
@@ -257,29 +266,33 @@ pub async fn check_former_masters_are_refused(
             .with_context(|| format!("minion {number} refuses no master"))??;
     }
 
-    let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = test_cluster.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let connected =
         list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count();
     ensure!(connected == 0, "{list:?} with masters of the former cluster");
 
-    swap_data_dirs(world, "now", "former")?;
-    world.cluster.wait_for_voters(3).await?;
-    world.cluster.wait_for_connected(0, minions).await?;
-    let view =
-        jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), SETTLE_TIMEOUT)
-            .await?;
+    swap_data_dirs(test_cluster, "now", "former")?;
+    test_cluster.cluster.wait_for_voters(3).await?;
+    test_cluster.cluster.wait_for_connected(0, minions).await?;
+    let view = jobs::run(
+        &mut test_cluster.cluster.client(0),
+        &jobs::for_all("test.ping", &[]),
+        SETTLE_TIMEOUT,
+    )
+    .await?;
     ensure!(view.returns.len() == minions, "{view:?}");
     Ok(())
 }
 
 /// Restarts all masters on other data directories. Renames each current directory to `aside`, and
 /// moves its sibling called `name` into its place.
-fn swap_data_dirs(world: &mut RealCluster, name: &str, aside: &str) -> anyhow::Result<()> {
-    for number in 0..world.cluster.fleet.masters.len() {
-        world.kill_master(number)?;
-        let data = world.cluster.fleet.masters[number].data();
+fn swap_data_dirs(test_cluster: &mut RealCluster, name: &str, aside: &str) -> anyhow::Result<()> {
+    for number in 0..test_cluster.cluster.fleet.masters.len() {
+        test_cluster.kill_master(number)?;
+        let data = test_cluster.cluster.fleet.masters[number].data();
         std::fs::rename(&data, data.with_file_name(aside))?;
         std::fs::rename(data.with_file_name(name), &data)?;
     }
-    (0..world.cluster.fleet.masters.len()).try_for_each(|number| world.start_master(number))
+    (0..test_cluster.cluster.fleet.masters.len())
+        .try_for_each(|number| test_cluster.start_master(number))
 }

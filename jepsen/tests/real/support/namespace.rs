@@ -30,7 +30,7 @@ pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
     println!("{stdout}");
     ensure!(
         output.status.success(),
-        "{name} under unshare {flag}: {}; what it said stands above",
+        "{name} under unshare {flag}: {}; see its output above",
         output.status
     );
 

@@ -24,9 +24,9 @@ impl Shell {
     /// Creates a shell for the test cluster, and links the programs into `$LAB/bin`.
     ///
     /// Fails if the links cannot be created, for example because the cluster already has a shell.
-    pub fn of(world: &RealCluster) -> anyhow::Result<Self> {
-        let lab = world.dir.path().to_owned();
-        let fleet = &world.cluster.fleet;
+    pub fn of(test_cluster: &RealCluster) -> anyhow::Result<Self> {
+        let lab = test_cluster.dir.path().to_owned();
+        let fleet = &test_cluster.cluster.fleet;
         std::fs::create_dir(lab.join("bin"))?;
         for name in ["saltern", "salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
             std::os::unix::fs::symlink(&fleet.binaries().cli, lab.join("bin").join(name))?;
@@ -71,6 +71,7 @@ impl Shell {
     /// Repeats `line` until it exits with 0, and returns its trimmed standard output.
     ///
     /// Fails with the last error if the line still fails after two minutes or more.
+    #[expect(clippy::disallowed_methods, reason = "the shell command blocks anyway")]
     pub fn retry(&self, line: &str) -> anyhow::Result<String> {
         for _ in 0..TRIES {
             if let Ok(stdout) = self.run(line) {

@@ -6,8 +6,8 @@ use crate::process::Program;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// A cache of account lookups, by database (`passwd` or `group`) and key. `None` records that there
-/// is no such account.
+/// A cache of account lookups, by database (`passwd` or `group`) and account name or ID. `None`
+/// records that there is no such account.
 #[derive(Default)]
 struct AccountCache(RefCell<BTreeMap<(&'static str, String), Option<String>>>);
 
@@ -45,7 +45,8 @@ impl Host {
         self.field("passwd", user, 3)?.parse().ok()
     }
 
-    /// Returns the numeric ID for `key`, which is a name in `database` or already a number.
+    /// Returns the UID or GID for `key`, which is an account name in `database` (`passwd` or
+    /// `group`) or already a number.
     fn numeric_id(&self, database: &'static str, key: &str) -> Option<u32> {
         // Reject `u32::MAX`, which chown(2) interprets as "do not change".
         key.parse()
@@ -54,7 +55,8 @@ impl Host {
             .filter(|number| *number != u32::MAX)
     }
 
-    /// Returns one column, counted from 0, of the account `key` in `database`. Lookups are cached.
+    /// Returns one column, counted from 0, of the line for the account name or ID `key` in
+    /// `database` (`passwd` or `group`). Lookups are cached.
     fn field(&self, database: &'static str, key: &str, column: usize) -> Option<String> {
         let rows = self.cached(|| Ok(AccountCache::default())).ok()?;
         let mut rows = rows.0.borrow_mut();

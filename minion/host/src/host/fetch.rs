@@ -66,8 +66,8 @@ impl<'a> Source<'a> {
 #[derive(Debug)]
 pub struct Fetched {
     path: PathBuf,
-    /// Whether the source is a local path chosen by the job. Every access to such a path must apply
-    /// the rule for symbolic links in [`crate::paths`].
+    /// Whether the source is a local path chosen by the job. Every access to such a path must
+    /// reject symbolic links by which another user could redirect it (see [`crate::paths`]).
     is_local: bool,
     /// The guard that deletes a downloaded file on drop.
     _download: Option<TempPath>,
@@ -81,13 +81,13 @@ impl Fetched {
 
     /// Opens the local file for reading.
     ///
-    /// Fails if the file cannot be opened. A local source must also be a regular file that is not
-    /// behind an unsafe link.
+    /// Fails if the file cannot be opened. A source on the host also fails if it is not a regular
+    /// file, or if another user's symbolic link leads to a file that this user does not own.
     pub fn open(&self) -> Result<File, FunctionError> {
         let file = if self.is_local {
             Resolver::machine()
                 .locate(&self.path, LastLink::Follow)
-                .and_then(|place| read::open_regular(&place))
+                .and_then(|location| read::open_regular(&location))
         } else {
             File::open(&self.path)
         };
@@ -122,6 +122,7 @@ impl Host {
     ) -> Result<Fetched, FunctionError> {
         let source = Source::parse(url, saltenv)?;
         let path = match source {
+            // A `salt://` URL names a file in the state tree.
             Source::Tree { saltenv, path } => {
                 let missing = || {
                     FunctionError::Failed(format!(

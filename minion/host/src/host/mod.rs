@@ -34,8 +34,8 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
-/// A guard that stops a run when it is dropped. The running program is killed, no further program
-/// starts, and no further state is applied.
+/// A guard that stops a state run or function call when it is dropped. The running program is
+/// killed, no further program starts, and no further state is applied.
 pub type StopGuard = tokio_util::sync::DropGuard;
 
 /// A read-only handle to the minion's host, with access to its files, programs and accounts.
@@ -48,9 +48,9 @@ pub struct Host {
     tree: Rc<dyn Tree>,
     /// Cached information about the host, which is cleared after every change.
     cached: TypeMap,
-    /// The values that the states of one run share.
+    /// The values that the Salt states of one state run share, at most one per type.
     run_data: TypeMap,
-    /// The current state's `runas` and `umask` arguments, in that order.
+    /// The `runas` and `umask` arguments of the Salt state that is running, in that order.
     login: RefCell<(Option<String>, Option<String>)>,
     /// The token that is cancelled when the run is stopped.
     stopped: CancellationToken,
@@ -172,24 +172,16 @@ impl Host {
 }
 
 impl HostMut {
-    /// Creates a handle that treats `root` as `/`. The root is `/` except in tests and in swarms of
-    /// simulated minions.
+    /// Creates a handle that treats `root` as `/`. The root is `/` except in tests and when one
+    /// process simulates many minions. `tree` supplies `salt://` files, templates and pillar.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
-        let (cached, kept, login, stopped, runtime) = Default::default();
-        Self(Host {
-            context,
-            root: root.into(),
-            tree,
-            cached,
-            run_data: kept,
-            login,
-            stopped,
-            runtime,
-        })
+        let (cached, run_data, login, stopped, runtime) = Default::default();
+        Self(Host { context, root: root.into(), tree, cached, run_data, login, stopped, runtime })
     }
 
-    /// Sets the user and umask for programs, until the next call. Every state accepts these two
-    /// arguments. A program's own settings take precedence.
+    /// Sets the user and umask for the programs that this handle runs, until the next call. They
+    /// come from the arguments `runas` and `umask`, which every Salt state accepts. A program's own
+    /// settings take precedence.
     pub fn set_login(&self, runas: Option<String>, umask: Option<String>) {
         self.login.replace((runas, umask));
     }

@@ -33,8 +33,8 @@ impl Host {
     /// Translates `path` to the real path to pass to a program, since programs are not confined to
     /// the handle's root directory. A symbolic link in the last component is not followed.
     ///
-    /// The result is not checked for unsafe links. Declare it with
-    /// [`Program::uses`](crate::Program::uses) or `Program::path_arg` to have it checked.
+    /// Another user's symbolic link could still redirect the result. Declare the path with
+    /// [`Program::uses`](crate::Program::uses) or `Program::path_arg` to have that checked.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match path.parent().zip(path.file_name()) {
@@ -45,8 +45,9 @@ impl Host {
         }
     }
 
-    /// Translates `path` to the real path to pass to a program, like [`Host::path`], but also
-    /// follows a symbolic link in the last component.
+    /// Translates `path` to the real path to pass to a program, since programs are not confined to
+    /// the handle's root directory. Unlike [`Host::path`], this also follows a symbolic link in the
+    /// last component.
     pub fn followed_path(&self, path: &Path) -> PathBuf {
         if self.root == Path::new("/") {
             return self.root.join(path);
@@ -60,13 +61,15 @@ impl Host {
     /// Returns `path` with symbolic links, `.` and `..` resolved. Components that do not exist are
     /// left as they are.
     ///
-    /// Fails if a component cannot be accessed, or if a link is unsafe (see [`crate::paths`]).
+    /// Fails if a component cannot be accessed, or if another user's link leads to a file that this
+    /// user does not own (see [`crate::paths`]).
     pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, FunctionError> {
         self.resolver().follow(path.as_ref()).map_err(cannot("follow", path))
     }
 
-    /// Returns `path` with symbolic links, `.` and `..` resolved, following even unsafe links of
-    /// other users. Only compare or display the result. Never read or change the file at that path.
+    /// Returns `path` with symbolic links, `.` and `..` resolved. This follows even links that
+    /// another user may have planted, so only compare or display the result. Never read or change
+    /// the file at that path.
     pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
         self.resolver().follow_unchecked(path.as_ref())
     }
@@ -74,7 +77,8 @@ impl Host {
     /// Returns the metadata of the file that `path` leads to, following symbolic links. Returns
     /// `None` if there is no such file.
     ///
-    /// Fails if the path cannot be accessed or has an unsafe link.
+    /// Fails if the path cannot be accessed, or if another user's link in it leads to a file that
+    /// this user does not own.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
         let metadata =
             self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
@@ -84,7 +88,8 @@ impl Host {
     /// Returns the metadata of `path` without following a symbolic link in the last component.
     /// Returns `None` if there is no such file.
     ///
-    /// Fails if the path cannot be accessed or has an unsafe link.
+    /// Fails if the path cannot be accessed, or if another user's link in it leads to a file that
+    /// this user does not own.
     pub fn symlink_metadata(
         &self,
         path: impl AsRef<Path>,
@@ -98,7 +103,8 @@ impl Host {
     /// reveals only the type, and is needed to test for files such as a user's `venv/bin/python`.
     /// Any later read or write still checks all links.
     ///
-    /// Fails if the path cannot be accessed, or has an unsafe link before its last component.
+    /// Fails if the path cannot be accessed, or if another user's link before the last component
+    /// leads to a directory that this user does not own.
     pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, FunctionError> {
         let metadata = match self.symlink_metadata(&path)? {
             Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
@@ -121,7 +127,8 @@ impl Host {
         matches!(self.file_type(path), Ok(Some(kind)) if kind.is_file())
     }
 
-    /// Checks the parent directories of `path` for unsafe symbolic links. `is_file`, `is_dir` and
+    /// Checks the parent directories of `path` for unsafe symbolic links, which another user
+    /// controls and which lead to something that this user does not own. `is_file`, `is_dir` and
     /// `link` cannot report those, and treat such a path as missing.
     ///
     /// Fails only if there is such a link.
@@ -144,8 +151,9 @@ impl Host {
 
     /// Opens a regular file for reading. Returns `None` if there is no such file.
     ///
-    /// Fails if the file cannot be opened, is behind an unsafe link, or is not a regular file.
-    /// Reading a pipe or a device might never finish.
+    /// Fails if the file cannot be opened, or if another user's symbolic link leads to a file that
+    /// this user does not own. Also fails if it is not a regular file, because reading a pipe or a
+    /// device might never finish.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, FunctionError> {
         let location = self.resolver().locate(path.as_ref(), LastLink::Follow);
         let file = none_if_missing(location.and_then(|location| open_regular(&location)))
@@ -155,7 +163,7 @@ impl Host {
 
     /// Opens a regular file for reading.
     ///
-    /// Fails if the file does not exist, or for the same reasons as [`Host::open`].
+    /// Fails if the file does not exist, cannot be opened safely, or is not a regular file.
     pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, FunctionError> {
         self.open(&path)?.ok_or("there is no such file").map_err(cannot("read", path))
     }
@@ -170,7 +178,7 @@ impl Host {
     /// Returns the content of a file as text, or `None` if there is no such file. Invalid UTF-8
     /// becomes replacement characters, so do not write the text back.
     ///
-    /// Fails for the same reasons as [`Host::read`].
+    /// Fails if the file cannot be read, is not a regular file, or is larger than 256 MiB.
     pub fn read_text(&self, path: impl AsRef<Path>) -> Result<Option<String>, FunctionError> {
         Ok(self.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
@@ -178,7 +186,8 @@ impl Host {
     /// Returns the sorted paths of the entries of `dir`. The list is empty if the directory does
     /// not exist.
     ///
-    /// Fails if the directory cannot be listed or is behind an unsafe link.
+    /// Fails if the directory cannot be listed, or if another user's symbolic link leads to a
+    /// directory that this user does not own.
     pub fn children(&self, dir: impl AsRef<Path>) -> Result<Vec<PathBuf>, FunctionError> {
         let dir = dir.as_ref();
         let names =
@@ -218,7 +227,8 @@ impl Host {
     /// Returns the existing paths that match a shell glob, sorted. As in a shell, a name that
     /// starts with a dot only matches a pattern that starts with a dot.
     ///
-    /// Fails if a directory cannot be listed or a path has an unsafe link.
+    /// Fails if a directory cannot be listed, or if another user's symbolic link leads to a
+    /// directory that this user does not own.
     pub fn glob(&self, pattern: &str) -> Result<Vec<PathBuf>, FunctionError> {
         // Expand the pattern one component at a time, starting at the root.
         let mut paths = Vec::from_iter((!pattern.is_empty()).then(|| PathBuf::from("/")));

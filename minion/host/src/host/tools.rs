@@ -2,8 +2,8 @@
 //! files.
 //!
 //! **Invariant.** If the handle's root directory is not `/`, these programs are taken from
-//! `usr/bin` below that root. A test or a swarm of simulated minions therefore cannot touch the
-//! packages, services and users of the real machine.
+//! `usr/bin` below that root. A test or a simulated minion therefore cannot touch the packages,
+//! services and users of the real machine.
 
 use super::{Host, HostMut, cannot};
 use crate::FunctionError;

@@ -114,7 +114,8 @@ impl HostMut {
     /// Atomically replaces the content of the file that `path` leads to, following symbolic links.
     /// An existing file retains its owner and mode, and a new file gets `mode_if_new`.
     ///
-    /// Fails if the path has an unsafe link, or for the same reasons as [`HostMut::replace`].
+    /// Fails if the file cannot be written or is not a regular file, or if another user's link
+    /// leads to a file that this user does not own.
     pub fn write(
         &self,
         path: impl AsRef<Path>,
@@ -147,7 +148,8 @@ impl HostMut {
 
     /// Creates a directory and any missing parents.
     ///
-    /// Fails if the path has an unsafe link or a directory cannot be created.
+    /// Fails if a directory cannot be created, or if another user's symbolic link leads to a
+    /// directory that this user does not own.
     pub fn create_dirs(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         self.create_dirs_with(path.as_ref(), Permissions::default())
     }
@@ -155,8 +157,8 @@ impl HostMut {
     /// Creates a directory and any missing parents, and applies `permissions` to each new
     /// directory.
     ///
-    /// Fails if the path has an unsafe link, or if a directory cannot be created or given the
-    /// permissions.
+    /// Fails if a directory cannot be created or given the permissions, or if another user's
+    /// symbolic link leads to a directory that this user does not own.
     pub fn create_dirs_with(
         &self,
         path: &Path,
@@ -208,8 +210,9 @@ impl HostMut {
                 return overwrite(location, content, Permissions::default());
             }
 
-            let successor = temporary_sibling(location)?;
-            let mut file = successor.location.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+            // Write the content to a temporary file in the same directory.
+            let temporary = temporary_sibling(location)?;
+            let mut file = temporary.location.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
 
             // The lock distinguishes this temporary file from one left behind by a killed run.
             // Ignore errors, because some file systems have no locks.
@@ -227,7 +230,7 @@ impl HostMut {
             file.sync_all()?;
 
             // Renaming fails with EBUSY if the destination is a mount point. Overwrite it instead.
-            match successor.persist(location) {
+            match temporary.persist(location) {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {
                     file.rewind()?;
                     overwrite(location, &mut file, permissions)
@@ -243,16 +246,17 @@ impl HostMut {
     /// Fails if the link cannot be created.
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), FunctionError> {
         self.change_at("make the link", path, |location| {
-            let successor = temporary_sibling(location)?;
-            successor.location.create_symlink(target)?;
-            successor.persist(location)
+            let temporary = temporary_sibling(location)?;
+            temporary.location.create_symlink(target)?;
+            temporary.persist(location)
         })
     }
 
     /// Sets the owner and mode of `path`. A symbolic link is not followed: it gets the owner
     /// itself, and has no mode.
     ///
-    /// Fails if `path` does not exist, has an unsafe link, or cannot be changed.
+    /// Fails if `path` does not exist or cannot be changed, or if another user's link in it leads
+    /// to a directory that this user does not own.
     pub fn set_permissions(
         &self,
         path: &Path,
@@ -349,16 +353,16 @@ impl HostMut {
 /// file left by a killed run.
 fn temporary_sibling<'a>(location: &ResolvedPath<'a>) -> io::Result<TemporaryName<'a>> {
     let name = blake3::hash(location.path().file_name().unwrap_or_default().as_bytes()).to_hex();
-    let successor = location.sibling(format!(".saltern-{:.16}~", name.as_str()));
-    let leftover = successor.open(OFlags::RDONLY);
+    let temporary = location.sibling(format!(".saltern-{:.16}~", name.as_str()));
+    let leftover = temporary.open(OFlags::RDONLY);
     let is_in_use = leftover.is_ok_and(|leftover| {
         matches!(leftover.try_lock_shared(), Err(fs::TryLockError::WouldBlock))
     });
-    if is_in_use || none_if_missing(successor.remove_file()).is_err() {
+    if is_in_use || none_if_missing(temporary.remove_file()).is_err() {
         // Another job is writing the same file, or a user has taken the name. Use a random name.
         return Ok(TemporaryName::new(location.sibling(TemporaryName::random("~")?)));
     }
-    Ok(TemporaryName::new(successor))
+    Ok(TemporaryName::new(temporary))
 }
 
 /// Overwrites the existing file at `location` in place, which is not atomic.

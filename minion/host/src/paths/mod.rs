@@ -44,7 +44,8 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// The treatment of a symbolic link in the last component of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastLink {
-    /// Follow the link to its target, provided that the link is safe.
+    /// Follow the link to its target. If another user controls the link, that user must own the
+    /// target.
     Follow,
     /// Stop at the link itself.
     Keep,
@@ -109,7 +110,8 @@ impl<'a> Resolver<'a> {
     /// Resolves `path` to its open parent directory and its last component, which need not exist.
     ///
     /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if the parent directory
-    /// does not exist, and with an [`UnsafePathError`] if a link is unsafe.
+    /// does not exist, and with an [`UnsafePathError`] if another user's link leads to a file that
+    /// this user does not own.
     pub fn locate(self, path: &Path, last: LastLink) -> io::Result<ResolvedPath<'a>> {
         // Fast path: if the path contains no link to follow, one system call opens its directory.
         if let Some((parent, name)) = path.parent().zip(path.file_name())
@@ -126,7 +128,8 @@ impl<'a> Resolver<'a> {
 
     /// Returns an `O_PATH` descriptor of the file at `path`, suitable for `fstat` and `fstatfs`.
     ///
-    /// Fails if the file does not exist or cannot be reached, or if a link is unsafe.
+    /// Fails if the file does not exist or cannot be reached, or if another user's link leads to a
+    /// file that this user does not own.
     pub fn handle(self, path: &Path, last: LastLink) -> io::Result<File> {
         let flags = match last {
             LastLink::Follow => OFlags::empty(),
@@ -139,7 +142,8 @@ impl<'a> Resolver<'a> {
     /// Returns the absolute path that `path` leads to, without links, `.` and `..`. Components that
     /// do not exist are left as they are.
     ///
-    /// Fails if a component cannot be accessed or a link is unsafe.
+    /// Fails if a component cannot be accessed, or if another user's link leads to a file that this
+    /// user does not own.
     pub fn follow(self, path: &Path) -> io::Result<PathBuf> {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return Ok(absolute(path));
@@ -147,8 +151,8 @@ impl<'a> Resolver<'a> {
         Ok(Walk::resolve(self, path, LastLink::Follow)?.path())
     }
 
-    /// Returns the absolute path that `path` leads to, following even unsafe links. Only compare or
-    /// display the result.
+    /// Returns the absolute path that `path` leads to, following even links that another user may
+    /// have planted. Only compare or display the result.
     pub(crate) fn follow_unchecked(self, path: &Path) -> PathBuf {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return absolute(path);
@@ -159,7 +163,8 @@ impl<'a> Resolver<'a> {
     /// Checks that `path` and every symbolic link in the tree below it are safe. Use this before
     /// running a program that follows all of them.
     ///
-    /// Fails with an [`UnsafePathError`] at the first unsafe link.
+    /// Fails with an [`UnsafePathError`] at the first link of another user that leads to a file
+    /// that this user does not own.
     pub(crate) fn check_tree(self, path: &Path) -> io::Result<()> {
         let mut pending = vec![self.follow(path)?];
         let mut visited = BTreeSet::new();
@@ -193,8 +198,8 @@ impl<'a> Resolver<'a> {
     /// Checks that no other user can change, replace or create the file at `path`.
     ///
     /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that
-    /// the minion creates in it. A minion that is not root only checks for unsafe links, because
-    /// its directories are often shared with a group on purpose.
+    /// the minion creates in it. A minion that is not root only checks the symbolic links in the
+    /// path, because its directories are often shared with a group on purpose.
     ///
     /// Fails with an [`UnsafePathError`] whose message ends in `remedy`.
     pub(crate) fn require_private(self, path: &Path, remedy: &str) -> io::Result<()> {

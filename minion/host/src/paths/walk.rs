@@ -27,21 +27,21 @@ const SYSFS_MAGIC: FsWord = 0x6265_6572;
 pub(super) struct Walk<'a> {
     resolver: Resolver<'a>,
     root: Step,
-    /// The existing components resolved so far, below the root. `..` pops the last one instead of
-    /// being looked up in the kernel.
+    /// The existing path components resolved so far, below the root. `..` pops the last one instead
+    /// of being looked up in the kernel.
     steps: Vec<Step>,
-    /// The components after the last step, which do not exist.
+    /// The trailing components of the path that do not exist.
     missing: Vec<OsString>,
     links_followed: usize,
-    /// Whether unsafe links are rejected.
+    /// Whether to reject an untrusted user's symbolic link to a file that this user does not own.
     checks_links: bool,
     /// Whether the walk is resolving the target of a link that an untrusted user controls. Such a
     /// link is only checked once its whole target is resolved.
     is_inside_user_link: bool,
     /// The path of the first link followed that an untrusted user controls.
     first_user_link: Option<PathBuf>,
-    /// The first directory on the path in which another user can replace the next component. The
-    /// UID is set if that user is the directory's owner.
+    /// The first directory on the path in which another user can replace the next component, and
+    /// that user's UID if the user owns the directory.
     exposed: Option<(PathBuf, Option<u32>)>,
 }
 
@@ -72,14 +72,15 @@ impl Step {
 }
 
 impl<'a> Walk<'a> {
-    /// Resolves `path`. Fails if it has an unsafe symbolic link.
+    /// Resolves `path`. Fails if an untrusted user's symbolic link in it leads to a file that this
+    /// user does not own.
     pub(super) fn resolve(resolver: Resolver<'a>, path: &Path, last: LastLink) -> io::Result<Self> {
         let mut walk = Self::at_root(resolver)?;
         walk.descend(path, last)?;
         Ok(walk)
     }
 
-    /// Resolves `path`, following even unsafe symbolic links.
+    /// Resolves `path`, following all symbolic links, regardless of their owner.
     pub(super) fn resolve_unchecked(resolver: Resolver<'a>, path: &Path) -> io::Result<Self> {
         let mut walk = Self { checks_links: false, ..Self::at_root(resolver)? };
         walk.descend(path, LastLink::Follow)?;
@@ -182,8 +183,9 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Moves to `name` in the current directory, and follows it if it is a link. `last` is `None`
-    /// if more components follow.
+    /// Moves to `name` in the current directory, and follows it if it is a symbolic link. If `name`
+    /// ends the path, `last` says whether to follow such a link. `last` is `None` if more
+    /// components follow.
     fn enter(&mut self, name: &OsStr, last: Option<LastLink>) -> io::Result<()> {
         if !self.missing.is_empty() {
             self.missing.push(name.into());
@@ -191,9 +193,9 @@ impl<'a> Walk<'a> {
         }
 
         let step = self.look_up(name)?;
-        self.note_exposure(
-            step.as_ref().is_some_and(|step| self.untrusted_owner(&step.metadata).is_none()),
-        );
+        let is_entry_trusted =
+            step.as_ref().is_some_and(|step| self.untrusted_owner(&step.metadata).is_none());
+        self.note_exposure(is_entry_trusted);
 
         match step {
             None => self.missing.push(name.into()),
@@ -223,8 +225,11 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Follows the symbolic `link` in the current directory, and fails if it is unsafe. `is_last`
-    /// is whether the link is the last component of the path.
+    /// Follows the symbolic `link` in the current directory. `is_last` is whether the link is the
+    /// last component of the path.
+    ///
+    /// Fails if an untrusted user controls the link and does not own its target, or if the path has
+    /// too many links.
     fn follow(&mut self, link: &Step, is_last: bool) -> io::Result<()> {
         self.links_followed += 1;
         if self.links_followed > LINKS_MAX {
@@ -235,6 +240,9 @@ impl<'a> Walk<'a> {
         // is checked.
         let target = rustix::fs::readlinkat(&link.handle, "", Vec::new())?;
         let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
+
+        // A "user link" is a link that an untrusted user controls. This is `None` for any other
+        // link.
         let user_link = self.as_user_link(link, &target);
 
         self.refuse_proc_behind_user_link(link)?;
@@ -310,8 +318,8 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Checks that each user who controls `link` owns the file that the walk has reached, and
-    /// records the link in the current step.
+    /// Checks that each user who controls `link` owns the file that the walk has reached. Records
+    /// the link, so that a later `..` can be checked against it too.
     fn check_link_target(&mut self, link: UserLink) -> io::Result<()> {
         let target_owner = self.current().metadata.uid();
         for (controller, relation) in
@@ -335,8 +343,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Records the current step as exposed if another user can change it and no earlier step is
-    /// exposed.
+    /// Records the file or directory that the walk has reached in `exposed` if another user can
+    /// change it. Only the first such path is recorded.
     ///
     /// `is_entry_trusted` is whether the next component belongs to a trusted user. Such an entry is
     /// safe in a sticky directory.
@@ -368,7 +376,7 @@ impl<'a> Walk<'a> {
             && self.is_on_file_system(PROC_SUPER_MAGIC)
     }
 
-    /// Returns whether the current step is on a file system of the given statfs(2) type.
+    /// Returns whether the walk has reached a file system of the given statfs(2) type.
     fn is_on_file_system(&self, file_system: FsWord) -> bool {
         rustix::fs::fstatfs(&self.current().handle).is_ok_and(|stat| stat.f_type == file_system)
     }

@@ -113,6 +113,7 @@ impl Login {
             .into());
         }
 
+        // The UID is recorded only if `runuser` is used.
         let uid = user.uid.parse().ok().filter(|_| !runuser.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
         variables.extend(
@@ -132,6 +133,8 @@ impl Login {
         let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
         let change_dir = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
 
+        // The script enters the directory `$1` if necessary, sets the umask, exports the variables,
+        // and then replaces itself with the program in the remaining arguments.
         let script = format!(
             "{change_dir}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"",
             self.umask

@@ -31,8 +31,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Runs `program` until it exits or times out, and returns its output and exit code.
 ///
-/// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
-/// cannot be started. A non-zero exit code or a timeout is not an error.
+/// Fails if the program's user, umask or environment is invalid, another user could abuse one of
+/// its paths, or it cannot be started. A non-zero exit code or a timeout is not an error.
 pub async fn run(context: &Context, program: &Program) -> Result<ProgramOutput, FunctionError> {
     let login = Login::for_program(program).await?;
     let mark = job_mark(context);
@@ -58,11 +58,11 @@ pub async fn run(context: &Context, program: &Program) -> Result<ProgramOutput, 
 /// Starts `program` in the background with its output discarded, and returns its PID if that is
 /// known.
 ///
-/// The program must have no pinned path arguments (paths under `/proc/PID/fd`), because their
-/// descriptors are closed when this call returns.
+/// No path argument of the program may need replacing with a descriptor path (`/proc/PID/fd/N`),
+/// because the descriptors are closed when this call returns.
 ///
-/// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
-/// cannot be started.
+/// Fails if the program's user, umask or environment is invalid, another user could abuse one of
+/// its paths, or it cannot be started.
 pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, FunctionError> {
     let login = Login::for_program(program).await?;
     let checked = CheckedPaths::check(program, &login)?;
@@ -107,8 +107,8 @@ impl Drop for ProcessGroupGuard {
 /// Spawns `command`, which was built from `program`, and collects its output until it exits or
 /// times out.
 ///
-/// `readers` are the pipes for stdout and, unless the two are merged, stderr. `mark` identifies the
-/// processes to kill after a timeout.
+/// `readers` are the pipes for stdout and, unless the two are merged, stderr. `mark` is the value
+/// of [`JOB_VARIABLE`] that identifies the processes to kill after a timeout.
 async fn execute(
     program: &Program,
     mark: &str,

@@ -1,4 +1,5 @@
-//! Checks the paths that are passed to a program for unsafe links (see [`crate::paths`]).
+//! Checks the paths that are passed to a program for links by which another user could redirect
+//! them (see [`crate::paths`]).
 //!
 //! Every declared path is checked just before the program starts. Another user might still be able
 //! to redirect the path after that check. In this case, a program that runs as the minion's user
@@ -17,6 +18,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+/// The advice in the error about an executable that another user can change.
 const RUN_AS_OWNER: &str =
     "Root does not run such a file: set runas or user, or make root its only writer";
 
@@ -25,18 +27,19 @@ const RUN_AS_OWNER: &str =
 /// redirected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// The program opens the file or directory and does not need its name. The file itself is
-    /// pinned.
+    /// The program opens the file or directory and does not need its name, so it can be given a
+    /// descriptor of the file (`/proc/PID/fd/N`) instead.
     Open,
-    /// Like `Open`, but the program creates the file if it is missing. To pin a missing file, an
-    /// empty one is created first.
+    /// The program opens the file, and creates it if it is missing. If the program has to be given
+    /// a descriptor instead of the name, an empty file is created first.
     Create,
-    /// The program operates on the last component and does not follow a link there. The parent
-    /// directory is pinned.
+    /// The program operates on the last component and does not follow a link there. It can be given
+    /// a descriptor of the parent directory (`/proc/PID/fd/N/NAME`) instead.
     Entry,
-    /// The program needs the real path, so the path is checked but not pinned.
+    /// The program needs the real path, so the path's links are checked, but it is never replaced
+    /// with a descriptor path.
     ByName,
-    /// Like `ByName`, but the program also follows every link in the tree below the path.
+    /// The program needs the real path, and also follows every link in the directory tree below it.
     Tree,
     /// The program runs code from the path. If the program runs as root, no other user may be able
     /// to change the path.
@@ -53,12 +56,14 @@ pub struct PathUse {
     pub(super) word_index: Option<usize>,
 }
 
-/// A program's command line and working directory, after their paths were checked. It owns the
-/// descriptors of pinned paths, so it must outlive the program.
+/// A program's command line and working directory, after their paths were checked. Paths that
+/// another user could redirect are replaced with `/proc/PID/fd/N`. This value owns those
+/// descriptors, so it must outlive the program.
 pub(super) struct CheckedPaths {
-    /// The command line, with pinned paths substituted.
+    /// The command line, in which paths that another user could redirect are replaced with
+    /// `/proc/PID/fd/N`.
     pub(super) words: Vec<String>,
-    /// The open working directory, if it is pinned.
+    /// The open working directory, if another user could redirect its path.
     pub(super) directory: Option<File>,
     pins: Vec<Pin>,
 }
@@ -74,10 +79,11 @@ struct Pin {
 }
 
 impl CheckedPaths {
-    /// Checks the executable, the working directory and the declared paths of `program`, and pins
-    /// those that another user could redirect.
+    /// Checks the executable, the working directory and the declared paths of `program`. A path
+    /// that another user could redirect is pinned: it is opened and replaced with `/proc/PID/fd/N`.
     ///
-    /// Fails if a path is unsafe or cannot be resolved.
+    /// Fails if a path cannot be resolved, has a malicious link, or is code that another user can
+    /// change.
     pub(super) fn check(program: &Program, login: &Login) -> Result<Self, FunctionError> {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
 
@@ -120,7 +126,8 @@ impl CheckedPaths {
         Ok(checked)
     }
 
-    /// Replaces the pinned `/proc` paths in the program's output with the job's original paths.
+    /// Replaces the `/proc/PID/fd/N` paths that the program was given with the job's original
+    /// paths, in the program's output.
     pub(super) fn restore_names(mut self, mut output: ProgramOutput) -> ProgramOutput {
         // Replace the longest first, because `…/fd/1` is a prefix of `…/fd/12`.
         self.pins.sort_by_key(|pin| std::cmp::Reverse(pin.alias.len()));
@@ -135,16 +142,20 @@ impl CheckedPaths {
     /// the path, opens it and substitutes a `/proc` path on the command line.
     fn check_and_pin(&mut self, path: &Path, path_use: &PathUse, umask: u32) -> io::Result<()> {
         let resolver = Resolver::machine();
-        let (last, word) = match (path_use.access, path_use.word_index) {
-            (Access::Open | Access::Create, Some(word)) => (LastLink::Follow, word),
-            (Access::Entry, Some(word)) => (LastLink::Keep, word),
+
+        // Only a path that is a word of the command line can be pinned. `Entry` means the directory
+        // entry itself, so a final link is not followed. `ByName` and `Tree` need the original
+        // name, so they are only checked.
+        let (last_link, word_index) = match (path_use.access, path_use.word_index) {
+            (Access::Open | Access::Create, Some(word_index)) => (LastLink::Follow, word_index),
+            (Access::Entry, Some(word_index)) => (LastLink::Keep, word_index),
             (Access::Execute, _) => return check_executable(path),
             (Access::ByName | Access::Tree, _) | (_, None) => {
                 return check(resolver, path, path_use.access);
             }
         };
 
-        let examined = resolver.examine(path, last)?;
+        let examined = resolver.examine(path, last_link)?;
         if !examined.can_be_redirected {
             return Ok(());
         }
@@ -161,14 +172,15 @@ impl CheckedPaths {
         let alias =
             file.as_ref().map_or_else(|| location.pinned_path(), pinned_path).display().to_string();
         let original = path_use.path.display().to_string();
-        let prefix = self.words[word].strip_suffix(&original).unwrap_or_default();
-        self.words[word] = format!("{prefix}{alias}");
+        let prefix = self.words[word_index].strip_suffix(&original).unwrap_or_default();
+        self.words[word_index] = format!("{prefix}{alias}");
         self.pins.push(Pin { alias, original, _place: location, _file: file });
         Ok(())
     }
 }
 
-/// Fails if a link that a program would follow for this kind of `access` is unsafe.
+/// Fails if a program with this kind of `access` to `path` would follow another user's link to a
+/// file that this user does not own.
 fn check(resolver: Resolver<'_>, path: &Path, access: Access) -> io::Result<()> {
     match access {
         Access::Open | Access::Create | Access::ByName | Access::Execute => {

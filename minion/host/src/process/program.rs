@@ -43,7 +43,8 @@ pub struct Program {
     pub merges_output: bool,
     /// The maximum number of bytes retained from each output stream.
     pub output_bytes_max: usize,
-    /// The paths to check for other users' unsafe links before the program starts.
+    /// The paths that the program uses. Before it starts, they are checked for links by which
+    /// another user could redirect them.
     pub paths: Vec<PathUse>,
 }
 
@@ -71,8 +72,8 @@ impl Program {
     /// Adds an argument that consists of `prefix` followed by `path`, and declares that the program
     /// uses this real path.
     ///
-    /// A relative path starts at the working directory. The program will not start if the path has
-    /// an unsafe link.
+    /// A relative path starts at the working directory. The program will not start if another
+    /// user's link in the path leads to a file that this user does not own.
     pub fn path_arg(mut self, prefix: &str, path: impl AsRef<Path>, access: Access) -> Self {
         let path = path.as_ref();
         self.paths.push(PathUse { path: path.into(), access, word_index: Some(self.words.len()) });
@@ -80,8 +81,8 @@ impl Program {
     }
 
     /// Declares paths that the program uses but does not receive through [`Program::path_arg`].
-    /// They are checked for unsafe links before the program starts, but are not pinned to a
-    /// descriptor.
+    /// Before the program starts, they are checked for links by which another user could redirect
+    /// them. Unlike path arguments, they cannot be protected against a change after that check.
     pub fn uses(mut self, paths: impl IntoIterator<Item: Into<PathBuf>>, access: Access) -> Self {
         self.paths.extend(paths.into_iter().map(|path| PathUse {
             path: path.into(),
@@ -178,6 +179,7 @@ impl ProgramOutput {
             return Err(FunctionError::Failed(message.trim_end().into()));
         }
 
+        // A shell exits with 127 if the program does not exist.
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
         Err(FunctionError::Failed(format!(
             "{} failed with exit code {}: {output}{remedy}",

@@ -209,6 +209,7 @@ impl Regex {
 
 /// Translates a Python pattern to the syntax of `fancy-regex`.
 fn translate(pattern: &str) -> String {
+    // Look for an inline `m` flag, as in `(?m)` or `(?im)`.
     let is_multiline = pattern
         .split("(?")
         .skip(1)
@@ -240,6 +241,8 @@ fn translate(pattern: &str) -> String {
             '[' => {
                 in_class = true;
                 translated.push('[');
+
+                // A `]` at the start of a class, after an optional `^`, is a literal.
                 translated.extend(chars.next_if_eq(&'^'));
                 translated.extend(chars.next_if_eq(&']').map(hex_escape));
             }

@@ -39,7 +39,7 @@ impl ContentSource {
 
         let mut tried = Vec::new();
         for source in sources {
-            let origin = match source.as_object().and_then(|pair| pair.iter().next()) {
+            let candidate = match source.as_object().and_then(|pair| pair.iter().next()) {
                 Some((url, Value::Null)) => Self::new(url.clone(), args.clone())?,
                 Some((url, hash)) => {
                     Self::new(url.clone(), args.clone().with("source_hash", hash.clone()))?
@@ -47,10 +47,10 @@ impl ContentSource {
                 None => Self::new(python::text(source), args.clone())?,
             };
 
-            if origin.exists(host)? {
-                return Ok(origin);
+            if candidate.exists(host)? {
+                return Ok(candidate);
             }
-            tried.push(without_password(&origin.url));
+            tried.push(without_password(&candidate.url));
         }
 
         Err(FunctionError::Failed(format!(
@@ -215,6 +215,8 @@ impl ContentSource {
         argument: &str,
     ) -> Result<(), FunctionError> {
         let Some(signature) = self.args.non_empty(argument) else { return Ok(()) };
+
+        // Reject any other backend.
         self.args.choice("sig_backend", &["gpg"])?;
         let detached =
             signature.as_str().map(|url| self.fetch_unverified(host, url)).transpose()?;

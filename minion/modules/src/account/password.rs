@@ -30,7 +30,8 @@ pub(super) struct PasswordSettings {
     is_initial: bool,
     /// Whether the password should be locked.
     locked: Option<bool>,
-    /// The values of [`AGEING_FIELDS`], in days.
+    /// The password ageing values in days, such as the maximum age, in the order of
+    /// [`AGEING_FIELDS`].
     ages: [Option<i64>; 6],
 }
 
@@ -65,6 +66,9 @@ impl PasswordSettings {
         }
 
         let shadow = host.read_text("/etc/shadow")?.unwrap_or_default();
+
+        // Find the user's row, without its name column. A user without a row counts as locked, with
+        // no password.
         let row =
             shadow.lines().find_map(|row| row.strip_prefix(user)?.strip_prefix(':')).unwrap_or("!");
 
@@ -73,6 +77,7 @@ impl PasswordSettings {
         let stored = columns.next().unwrap_or_default();
         let stored_hash = stored.trim_start_matches('!');
         let desired = match &self.secret {
+            // An initial password never replaces an existing one.
             Some(_) if self.is_initial && !stored_hash.is_empty() => stored.into(),
             Some(plain) if self.is_plain => hash_password(host, plain, stored_hash)?,
             Some(hash) => hash.clone(),
@@ -105,6 +110,7 @@ impl PasswordSettings {
             Some(_) | None => {}
         }
 
+        // The remaining columns hold the password ageing fields. An empty column counts as -1.
         for ((name, option), age) in AGEING_FIELDS.into_iter().zip(self.ages) {
             let current = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
             // Setting a password also resets the date of the last change, so set the date again.

@@ -54,8 +54,8 @@ fn present(host: &Host, args: &Args) -> CheckResult {
     let name = name(args)?;
     let args = args.clone();
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
-        // The user is missing. Validate the arguments now, so that `test=True` reports mistakes
-        // too.
+        // The user is missing. Parse the arguments now and discard the results, so that `test=True`
+        // reports mistakes too.
         PasswordSettings::read(&args)?;
         useradd(host, &args)?;
 
@@ -239,6 +239,8 @@ fn plan_update(host: &Host, user: &User, args: &Args) -> Result<AccountUpdate, F
         update.add("shell", shell.as_str(), usermod(vec![format!("--shell={shell}")]));
     }
 
+    // GECOS is the comment field of passwd(5), with the full name, room and phone numbers. One
+    // command sets all its parts.
     let gecos = gecos(user.gecos.clone(), args)?;
     for (index, field) in GECOS.into_iter().enumerate() {
         if gecos[index] != user.gecos[index] {
@@ -265,6 +267,9 @@ fn changed_supplementary_groups(
 ) -> Result<Option<Vec<String>>, FunctionError> {
     let current = user.memberships(host)?;
     let mut desired = BTreeSet::from_iter(names(args, "groups")?);
+
+    // Add only the optional groups that exist. `false` means that the search is not limited to
+    // local groups.
     for group in names(args, "optional_groups")? {
         desired.extend(Group::find(host, &group, false)?.map(|_| group));
     }

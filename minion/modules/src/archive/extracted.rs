@@ -19,16 +19,19 @@ use serde_json::json;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
-/// The version that is stored in the extraction record while an archive is being unpacked.
+/// The placeholder that is cached instead of the archive's hash while an archive is being unpacked,
+/// so that an interrupted extraction is repeated.
 const UNFINISHED: &str = "unfinished";
 
 /// A cache file that describes the archive last unpacked from one source into one directory.
 ///
-/// The first line of the file is the archive's version. The rest is the listing of its members.
+/// The first line of the file is the archive's version, which is normally its hash. The rest is the
+/// listing of its members.
 struct ExtractionRecord {
     /// The path of the cache file.
     path: PathBuf,
-    /// The archive's version, or [`UNFINISHED`]. `None` if there is no record yet.
+    /// The archive's version (normally its hash), or [`UNFINISHED`] during an extraction. `None` if
+    /// nothing has been cached yet.
     version: Option<String>,
     /// The listing of the archive, as `tar` or `unzip` printed it.
     list: String,
@@ -48,8 +51,8 @@ struct Extraction {
 }
 
 impl ExtractionRecord {
-    /// Reads the record for the state's `name`, `source` and `options`. Returns an empty record if
-    /// the cache has none.
+    /// Reads the cached description of the archive last unpacked for the state's `name`, `source`
+    /// and `options`. Returns an empty record if the cache has none.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let key =
             json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
@@ -76,6 +79,9 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
     args.at_most_one(&["clean", "clean_parent"])?;
     let name = absolute_path_arg(host, args, "name")?;
+
+    // The record is a cached note of the archive version that was last extracted, and of its
+    // listing.
     let record = ExtractionRecord::read(host, args)?;
     if host.metadata(&name)?.is_some_and(|metadata| metadata.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
@@ -126,6 +132,9 @@ impl Extraction {
     /// unpack the archive, correct only the ownership and the cached record, or nothing.
     fn compare(self, host: &Host) -> CheckResult {
         let args = &self.args;
+
+        // The record is a cached note of the archive version that was last extracted, and of its
+        // listing.
         let version = self.version(host)?;
         let is_recorded = self.record.has_version(&version);
         if is_recorded && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
@@ -344,8 +353,8 @@ impl Extraction {
 
     /// Unpacks the archive, sets modes and ownership, and returns the state's result.
     ///
-    /// `removed` lists conflicting paths to delete first. The extraction record is left marked as
-    /// unfinished, and the caller must write the final one.
+    /// `removed` lists conflicting paths to delete first. The cached [`ExtractionRecord`] is left
+    /// marked as unfinished, and the caller must write the final one.
     fn extract(
         &self,
         host: &HostMut,

@@ -92,7 +92,8 @@ impl ArchiveFormat {
     pub(super) fn parse_members(self, list: &str) -> Result<Vec<ArchiveMember>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
-            // In tar's listing, the first character is the type: `V` is a volume label.
+            // In tar's listing, the first character is the type: `V` is a volume label, `d` a
+            // directory and `l` a symbolic link.
             let (path, kind) = match self {
                 Self::Zip => (
                     line.into(),
@@ -129,10 +130,10 @@ impl ArchiveFormat {
     /// Unpacks `archive` into the existing directory `dir`, overwriting files that are already
     /// there.
     ///
-    /// `members` is the archive's listing. It is used to check the directories that will be written
-    /// to for unsafe links.
+    /// `members` is the archive's listing. It is used to check that no other user has redirected
+    /// the directories that will be written to with a symbolic link.
     ///
-    /// Fails if an argument is malformed, a path is unsafe, or the program exits with an error.
+    /// Fails if an argument is malformed, there is such a link, or the program exits with an error.
     pub(super) fn unpack(
         self,
         host: &HostMut,
@@ -154,6 +155,8 @@ impl ArchiveFormat {
                         format!("-P {password}")
                     };
 
+                // `-o` overwrites without asking, `-d .` unpacks into the working directory, and
+                // `-x` precedes the excluded names.
                 let excluded = super::comma_separated(args, "excludes")?;
                 let unzip = unzip()
                     .env("UNZIP", password)

@@ -111,6 +111,7 @@ fn run_for_lines(host: &HostMut, args: &Args, program: Program) -> FunctionResul
 
 /// Implements `archive.tar`, which runs `tar` with the caller's options if all of them are allowed.
 fn tar(host: &HostMut, args: &Args) -> FunctionResult {
+    // Drop any `-f` from the options, because the archive is passed separately below.
     let options = format::tar_options(args, "f")?;
     let allowed_long_options = [
         "exclude",
@@ -130,9 +131,9 @@ fn tar(host: &HostMut, args: &Args) -> FunctionResult {
             .any(|option| !option.starts_with("--") && option.contains(|flag| flags.contains(flag)))
     };
 
-    // Declare how tar accesses the archive, so that its path can be checked for unsafe links. The
-    // flags -c, -r and -u write the archive. With -a, tar chooses the compression from the name of
-    // the archive, so it must be given that name.
+    // Declare how tar accesses the archive, so that its path can be checked for links that another
+    // user planted. The flags -c, -r and -u write the archive. With -a, tar chooses the compression
+    // from the name of the archive, so it must be given that name.
     let tarfile = args.required_text("tarfile")?;
     let tarfile_access = match (has_any_flag("cru"), has_any_flag("a")) {
         (true, true) => Access::ByName,
@@ -241,6 +242,8 @@ fn unzip(host: &HostMut, args: &Args) -> FunctionResult {
 /// whole archive and for its top level.
 fn list(host: &Host, args: &Args) -> FunctionResult {
     let name = args.required_text("name")?;
+
+    // Detect the format from the name, without the query string of a URL.
     let format = ArchiveFormat::detect(args, name.split('?').next().unwrap_or(&name))?;
     let mut members = format.parse_members(&format.list(
         host,

@@ -134,8 +134,8 @@ fn apply_success_rules(
     Ok(ProgramOutput { retcode: if is_success { 0 } else { finished.retcode }, ..finished })
 }
 
-/// Runs the program of a `cmd` state or of `cmd.script`, and applies the `success_*` arguments to
-/// its exit code.
+/// Runs the program of a `cmd` state or of `cmd.script`. Its exit code becomes 0 if the argument
+/// `success_retcodes`, `success_stdout` or `success_stderr` matches.
 ///
 /// Trailing whitespace is trimmed from stdout and stderr. With `hide_output`, both are returned
 /// empty.
@@ -192,7 +192,8 @@ async fn run_all(context: Context, args: Args) -> FunctionResult {
     return_with_retcode(&args, &output, output.to_value())
 }
 
-/// Runs a command like `cmd.run_all`, but returns only the field `key` of the result.
+/// Runs a command and returns only one part of its result. `key` is `retcode`, `stdout` or
+/// `stderr`.
 async fn run_for_field(context: Context, args: Args, key: &str) -> FunctionResult {
     let all = run_all(context, args).await?;
     Ok(FunctionOutput { value: all.value[key].clone(), ..all })

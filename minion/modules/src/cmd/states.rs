@@ -63,7 +63,7 @@ pub(crate) const STATES: &[StateFunction] = &[
 /// A function that runs the command or script given by the state's `name` argument.
 type ExecuteFn = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 
-/// Checks the `cmd.run` state.
+/// Checks the `cmd.run` state, and returns a change that runs the command.
 fn check_command(host: &Host, args: &Args) -> CheckResult {
     check_execution(host, args, '"', |host, args| {
         let name = command_line(args);

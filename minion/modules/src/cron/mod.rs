@@ -121,7 +121,7 @@ fn check(host: &Host, args: &Args, noun: &str, edit: EditFn) -> CheckResult {
     let args = args.clone();
     CheckOutcome::needs_change(
         StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()),
-        move |host| self::edit_crontab(host, &args, edit).map(|_| done),
+        move |host| edit_crontab(host, &args, edit).map(|_| done),
     )
 }
 

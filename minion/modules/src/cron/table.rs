@@ -21,12 +21,13 @@ const DISABLED: &str = "#DISABLED#";
 /// A parsed crontab.
 #[derive(Debug, Default)]
 pub(super) struct Crontab {
-    /// The lines above the marker, which are preserved unchanged.
+    /// The user's own lines, above the "managed by Salt" comment. They are preserved unchanged.
     pub(super) unmanaged_lines: Vec<String>,
     /// The managed environment variables, as names and values.
     pub(super) variables: Vec<(String, String)>,
     pub(super) jobs: Vec<CronJob>,
-    /// The lines below the marker that belong to no job or variable. They are printed last.
+    /// The lines below the "managed by Salt" comment that belong to no job or variable. They are
+    /// printed last.
     other_lines: Vec<String>,
 }
 
@@ -44,13 +45,13 @@ pub(super) struct CronJob {
 }
 
 impl Crontab {
-    /// Parses the text of a crontab. Comment lines below the marker belong to the job that follows
-    /// them.
+    /// Parses the text of a crontab. Below the "managed by Salt" line, comment lines belong to the
+    /// job that follows them.
     pub(super) fn parse(text: &str) -> Self {
         let mut lines = text.lines();
-        let own =
+        let unmanaged =
             lines.by_ref().take_while(|line| *line != MANAGED_MARKER).map(Into::into).collect();
-        let mut table = Self { unmanaged_lines: own, ..Self::default() };
+        let mut table = Self { unmanaged_lines: unmanaged, ..Self::default() };
         let mut comments = Vec::new();
         for line in
             lines.map(str::trim_start).filter(|line| !line.is_empty() && *line != MANAGED_MARKER)

@@ -64,8 +64,9 @@ pub(super) fn expected_config(body: &Value, image: &Value) -> Value {
     json!({"Config": config, "HostConfig": body["HostConfig"]})
 }
 
-/// Compares two inspected containers. Returns `{section: {field: {"old": …, "new": …}}}` for each
-/// field of `Config` and `HostConfig` that differs.
+/// Compares two containers, given in the format of `docker inspect`. Returns
+/// `{section: {field: {"old": …, "new": …}}}` for each field of `Config` and `HostConfig` that
+/// differs.
 pub(super) fn differences(actual: &Value, expected: &Value) -> Value {
     let mut changes = json!({});
     let extra_fields =
@@ -118,6 +119,8 @@ fn canonical_field(container: &Value, section: &str, field: &str) -> Value {
             };
             entries().map(|(path, _)| path.as_str()).filter(|path| !is_bound(path)).collect()
         }
+
+        // Docker reports a link as `/db:/web/alias`. Reduce it to `db:alias`.
         "Links" => texts()
             .map(|link| link.split(':').map(basename).collect::<Vec<_>>().join(":"))
             .collect(),

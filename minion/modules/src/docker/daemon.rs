@@ -137,6 +137,7 @@ impl DockerDaemon {
             ));
         }
 
+        // Only reads have a timeout. `CURL` prints the status code on a last line, after the body.
         let response = host.output(&curl.timeout((method == "GET").then_some(self.timeout)));
         let response = response.map_err(cannot("reach the Docker daemon at", &self.socket))?;
         let (body, status) = response.rsplit_once('\n').unwrap_or(("", &response));

@@ -8,14 +8,15 @@ use super::values::{PAIRS, TEXT, TEXTS, items};
 use saltern_host::{Args, ArgumentError, FunctionError, HostMut, parameters, python};
 use serde_json::{Map, Value, json};
 
-/// The endpoint settings other than addresses.
+/// The settings of a container's connection to a network (a Docker endpoint), other than addresses.
 const ENDPOINT_SETTINGS: &[Setting] = &[
     ("aliases", "Aliases", TEXTS),
     ("links", "Links", TEXTS),
     ("driver_opt", "DriverOpts", PAIRS),
 ];
 
-/// The endpoint settings that belong in `IPAMConfig`.
+/// The address settings of a container's connection to a network. Docker's API has them in
+/// `IPAMConfig`.
 const ADDRESSES: &[Setting] = &[
     ("ipv4_address", "IPv4Address", TEXT),
     ("ipv6_address", "IPv6Address", TEXT),
@@ -63,7 +64,8 @@ impl Endpoints {
         self.0.iter().flat_map(Map::keys)
     }
 
-    /// Compares the desired endpoints with those of an inspected container.
+    /// Compares the desired network connections with those of `container`, as `docker inspect`
+    /// shows it.
     ///
     /// Returns `{"old": …, "new": …}` for each network where they differ. `null` means not
     /// connected.
@@ -82,7 +84,8 @@ impl Endpoints {
         connected.chain(desired.keys()).filter_map(change).collect()
     }
 
-    /// Disconnects and connects `container` until its endpoints are the desired ones.
+    /// Disconnects and connects `container` so that it has exactly the desired networks and
+    /// settings.
     ///
     /// Fails if a request to the daemon fails.
     pub(super) fn apply(

@@ -16,7 +16,7 @@ use saltern_host::{
 };
 use serde_json::{Value, json};
 
-/// The settings of a network.
+/// The settings of a Docker network, as (state argument, API field, parser).
 const SETTINGS: &[Setting] = &[
     ("attachable", "Attachable", FLAG),
     ("driver", "Driver", TEXT),
@@ -33,7 +33,7 @@ const SETTINGS: &[Setting] = &[
 /// specifies for them are compared.
 const FILLED_BY_DAEMON: [&str; 3] = ["IPAM", "Options", "Scope"];
 
-/// The settings of one IP address pool.
+/// The settings of one IP address pool of a Docker network, as (state argument, API field, parser).
 const POOL: &[Setting] = &[
     ("subnet", "Subnet", TEXT),
     ("iprange", "IPRange", TEXT),

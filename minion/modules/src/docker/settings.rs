@@ -120,7 +120,8 @@ const ALIASES: &[(&str, &str)] = &[
     ("workdir", "working_dir"),
 ];
 
-/// The parameters of `docker_container.running` that are not in the tables of settings.
+/// The parameters of `docker_container.running` other than the container settings in [`CONFIG`] and
+/// [`HOST_CONFIG`] and their aliases.
 const STATE_PARAMETERS: &[Parameter] = parameters!(
     "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
      force=False, watch_action='force', start=True, shutdown_timeout=None, client_timeout=60, \
@@ -163,6 +164,8 @@ pub(super) const PARAMETERS: [Parameter; PARAMETER_COUNT] = {
 /// Fails if a setting is malformed or is given under two names.
 pub(super) fn create_request_body(args: &Args) -> Result<Value, ArgumentError> {
     let args = &resolve_aliases(args, ALIASES)?;
+
+    // Each table maps Salt's arguments to API fields, as (argument, field, converter).
     let mut body = api_fields(args, CONFIG)?;
     let mut host_config = api_fields(args, HOST_CONFIG)?;
     let log = api_fields(args, &[("log_driver", "Type", TEXT), ("log_opt", "Config", PAIRS)])?;

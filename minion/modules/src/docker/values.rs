@@ -79,7 +79,8 @@ pub(super) fn items(value: &Value) -> Vec<Value> {
     }
 }
 
-/// Parses each scalar item of a list with `read`. An item that is a map is converted by [`record`].
+/// Parses each scalar item of a list with `read`. An item that is a map only has its keys converted
+/// to Docker's style, such as `StartPeriod`.
 fn parse_items(value: &Value, read: fn(&str) -> Option<Value>) -> Option<Value> {
     items(value)
         .iter()

@@ -7,7 +7,7 @@ use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
 use std::cell::RefCell;
 
-/// All accumulators of the current state run.
+/// The lists of text that the `file.accumulated` states of the current state run have collected.
 #[derive(Default)]
 struct Accumulators(RefCell<Vec<Accumulator>>);
 
@@ -28,6 +28,8 @@ struct Accumulator {
 pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     let file = args.required_text("filename")?;
+
+    // The state engine passes the ids of the states that depend on this one.
     let Some(dependents) =
         args.internal("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
@@ -63,7 +65,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     CheckOutcome::in_sync(comment)
 }
 
-/// Returns copies of the accumulators for `file`.
+/// Returns copies of the lists of text that `file.accumulated` states have collected for `file`.
 fn accumulators_for(host: &Host, file: &str) -> Vec<Accumulator> {
     host.run_data::<Accumulators>()
         .0
@@ -84,8 +86,8 @@ pub(super) fn template_variable(host: &Host, file: &str) -> Option<(String, Valu
     (!all.is_empty()).then(|| ("accumulator".into(), all.into()))
 }
 
-/// Returns the lines that were accumulated in `file` for the state `id`. If no accumulator is meant
-/// for that state, returns the lines of all accumulators for the file.
+/// Returns the lines that `file.accumulated` states have collected for `file` and for the state
+/// `id`. If none are meant for that state, returns all lines collected for the file.
 pub(super) fn lines(host: &Host, file: &str, id: Option<&Value>) -> Vec<String> {
     let (own, others): (Vec<_>, _) = accumulators_for(host, file)
         .into_iter()

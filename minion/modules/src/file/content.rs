@@ -83,6 +83,7 @@ impl Content {
         args: &Args,
         name: &str,
     ) -> Result<Option<Self>, FunctionError> {
+        // Reject conflicting arguments. `formatter` is an older name of `serializer`.
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
         let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");

@@ -42,7 +42,7 @@ impl DesiredDirectory {
     /// Reads the desired owners and modes from the arguments. Fails if a mode or an item of
     /// `recurse` is invalid.
     fn read(args: &Args) -> Result<Self, ArgumentError> {
-        let own = Ownership::read(args)?
+        let root = Ownership::read(args)?
             .with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
 
         let options =
@@ -57,26 +57,25 @@ impl DesiredDirectory {
         }
 
         // The contents get only those attributes that `recurse` lists.
-        let has = |option: &str| options.iter().any(|given| given == option);
+        let is_listed = |option: &str| options.iter().any(|given| given == option);
         let for_contents = |ignore_option: &str, mode: Option<u32>| {
-            (!options.is_empty() && !has(ignore_option)).then(|| Ownership {
-                user: own.user.clone().filter(|_| has("user")),
-                group: own.group.clone().filter(|_| has("group")),
-                mode: mode.filter(|_| has("mode")),
+            (!options.is_empty() && !is_listed(ignore_option)).then(|| Ownership {
+                user: root.user.clone().filter(|_| is_listed("user")),
+                group: root.group.clone().filter(|_| is_listed("group")),
+                mode: mode.filter(|_| is_listed("mode")),
             })
         };
 
-        let files = for_contents("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
+        let files = for_contents("ignore_files", ownership::mode(args, "file_mode")?.or(root.mode));
         Ok(Self {
             files,
-            dirs: for_contents("ignore_dirs", own.mode),
-            is_silent: has("silent"),
-            root: own,
+            dirs: for_contents("ignore_dirs", root.mode),
+            is_silent: is_listed("silent"),
+            root,
         })
     }
 
-    /// Returns a fix for `dir` and for each path below it whose owner or mode is not the desired
-    /// one.
+    /// Returns the ownership and mode changes that `dir` and the paths below it need.
     fn find_fixes(
         &self,
         host: &Host,
@@ -94,6 +93,9 @@ impl DesiredDirectory {
         let mut fixes = Vec::new();
         for (path, metadata) in entries {
             let is_dir = metadata.is_dir() || metadata.is_symlink() && host.is_dir(&path);
+
+            // Choose the desired ownership: that of `dir` itself, of a subdirectory, or of a file.
+            // `None` means that the path is not managed.
             let ownership = match is_dir {
                 true if path == dir => Some(&self.root),
                 true => self.dirs.as_ref(),
@@ -101,23 +103,24 @@ impl DesiredDirectory {
             };
 
             // With `follow_symlinks`, compare the link's target, and skip dangling links.
-            let behind = (follow_symlinks && metadata.is_symlink())
+            let link_target = (follow_symlinks && metadata.is_symlink())
                 .then(|| host.follow(&path))
                 .transpose()?;
 
-            let metadata = if behind.is_some() { host.metadata(&path)? } else { Some(metadata) };
+            let metadata =
+                if link_target.is_some() { host.metadata(&path)? } else { Some(metadata) };
             let Some((ownership, metadata)) = ownership.zip(metadata) else { continue };
             let mut ownership = ownership.clone();
             if path == dir && metadata.is_symlink() {
-                // Never give the directory's symlink to a user who does not own its target. Such a
-                // link would be rejected as unsafe from then on.
+                // Never give the directory's symlink to a user who does not own its target. The
+                // minion would refuse to follow such a link from then on.
                 let target_owner = host.metadata(dir)?.map(|target| target.uid());
                 ownership.user.take_if(|user| host.uid(user) != target_owner);
             }
 
             let changes = ownership.changes(host, &metadata);
             if !changes.is_empty() {
-                fixes.push(OwnershipFix { path, link_target: behind, ownership, changes });
+                fixes.push(OwnershipFix { path, link_target, ownership, changes });
             }
         }
 
@@ -125,7 +128,8 @@ impl DesiredDirectory {
     }
 }
 
-/// Checks the `file.directory` state.
+/// Checks the `file.directory` state: the directory exists with the desired owners and modes and,
+/// with `clean`, holds no unmanaged files.
 pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["max_depth", "clean"])?;
     let name = absolute_path_arg(host, args, "name")?;
@@ -135,7 +139,8 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         return plan_creation(host, args.clone(), name, desired.root);
     }
 
-    // The directory exists. Verify that its path is safe, then find what must change inside.
+    // The directory exists. Verify that no other user's link redirects its path, then find what
+    // must change inside.
     let dir = PathBuf::from(&name);
     host.follow(&dir)?;
     let fixes = desired.find_fixes(host, args, &dir)?;
@@ -148,7 +153,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     // Describe the changes by path.
     let mut changes: Map = fixes
         .iter()
-        .map(|mend| (mend.path.display().to_string(), mend.changes.clone().into()))
+        .map(|fix| (fix.path.display().to_string(), fix.changes.clone().into()))
         .collect();
     changes.extend(
         unmanaged

@@ -43,8 +43,9 @@ pub(super) fn find(host: &Host, args: &Args) -> FunctionResult {
     let columns = args.text("print")?.unwrap_or_else(|| "path".into());
     let mut rows = Vec::new();
     for root in host.glob(&queries::path_arg(host, args)?)? {
-        let itself = host.metadata(&root)?.map(|metadata| (root.clone(), metadata));
-        for (path, metadata) in itself.into_iter().chain(host.walk(&root, depth_max)?) {
+        // Search `root` itself, and then everything below it.
+        let root_entry = host.metadata(&root)?.map(|metadata| (root.clone(), metadata));
+        for (path, metadata) in root_entry.into_iter().chain(host.walk(&root, depth_max)?) {
             let mut is_match = path.components().count() - root.components().count() >= depth_min;
             for criterion in &criteria {
                 is_match = is_match && criterion(&path, &metadata)?;
@@ -88,11 +89,13 @@ fn build_criterion<'a>(
         }
         "regex" | "iregex" => {
             let regex =
+                // `I` is Python's flag for ignoring case.
                 Regex::with_flags(&given, (key == "iregex").then(|| "I".into()).as_slice())?;
             Box::new(move |path, _| regex.matches_at_start(&file_name_of(path)))
         }
 
-        // A symlink matches both as a link and as the type of its target.
+        // A symlink matches both as a link and as the type of its target. `given` holds type
+        // letters, as in find(1).
         "type" => Box::new(move |path, metadata| {
             let target = host.metadata(path).ok().flatten();
             Ok(target

@@ -30,8 +30,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         host.change_at(
             "make the link",
             absolute_path_arg(host, args, "path")?.as_ref(),
-            |place| {
-                place.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
+            |location| {
+                location.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
             },
         )?;
         return_value(true)
@@ -55,13 +55,13 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::writes("file.remove", |host, args| {
         let path = absolute_path_arg(host, args, "path")?;
-        let found = host.symlink_metadata(&path)?;
-        host.remove(path).and(return_value(found.is_some()))
+        let existed = host.symlink_metadata(&path)?.is_some();
+        host.remove(path).and(return_value(existed))
     }),
     Function::writes("file.rename", |host, args| {
         let to = absolute_path_arg(host, args, "dst")?;
-        host.change_at("rename", absolute_path_arg(host, args, "src")?.as_ref(), |place| {
-            place.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
+        host.change_at("rename", absolute_path_arg(host, args, "src")?.as_ref(), |location| {
+            location.rename(&host.resolver().locate(to.as_ref(), LastLink::Keep)?)
         })?;
         return_value(true)
     }),
@@ -95,7 +95,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.truncate", |host, args| {
         let path = host.follow(absolute_path_arg(host, args, "path")?)?;
         let length = args.integer("length")?.unwrap_or(0);
-        host.change_at("truncate", &path, |place| place.open(OFlags::WRONLY)?.set_len(length))
+        host.change_at("truncate", &path, |location| location.open(OFlags::WRONLY)?.set_len(length))
             .and(return_value(Value::Null))
     }),
     Function::writes("file.uncomment", |host, args| edit_with_state(host, args, lines::uncomment)),

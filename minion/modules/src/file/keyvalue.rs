@@ -4,7 +4,7 @@
 use super::{TextFile, absolute_path_arg, text};
 use crate::{Args, ArgumentError, CheckOutcome, CheckResult, Host, python, validate};
 
-/// A key that the state manages, with its desired value.
+/// A key of a `file.keyvalue` state, with the value that the file should give it.
 struct Setting {
     key: String,
     value: String,
@@ -48,12 +48,14 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         }
     }
 
-    // Add the keys that were not found often enough.
+    // Add the keys that were not found often enough. `edit` counts `lines_left` down for each line
+    // that it finds for a key.
     let missing = settings.iter().filter(|setting| setting.lines_left > 0);
     let missing = missing.map(|setting| syntax.line(&setting.key, &setting.value));
     if is_new || args.flag("append_if_not_found", false)? {
         new = text::appended(&new, &missing.collect::<String>());
     } else if args.flag("prepend_if_not_found", false)? {
+        // Put the missing lines in front, in reverse order.
         new = missing.rev().chain([new]).collect();
     }
 

@@ -121,8 +121,9 @@ impl LineEdit {
         Ok(())
     }
 
-    /// Inserts the content next to the lines that the `after` and `before` arguments match, unless
-    /// it is already there. `ensures` is true in the mode `ensure`.
+    /// Inserts the line's content next to the lines that the `after` and `before` arguments match,
+    /// unless it is already there. `ensures` is true for `mode: ensure`, which may also replace a
+    /// single line between the two.
     ///
     /// Fails if neither argument matches a line, or if one matches several.
     fn insert_by_neighbours(&mut self, args: &Args, ensures: bool) -> Result<(), FunctionError> {
@@ -198,14 +199,15 @@ impl LineEdit {
             return Ok(Vec::new());
         };
 
-        let regex = Regex::with_flags(&pattern, &["S".into()])?;
-        let mut found = Vec::new();
+        let dot_matches_newline = "S";
+        let regex = Regex::with_flags(&pattern, &[dot_matches_newline.into()])?;
+        let mut indexes = Vec::new();
         for (index, line) in self.lines.iter().enumerate() {
             if line.contains(&pattern) || regex.is_match(line)? {
-                found.push(index);
+                indexes.push(index);
             }
         }
-        Ok(found)
+        Ok(indexes)
     }
 
     fn content_lines(&self) -> Vec<&str> {

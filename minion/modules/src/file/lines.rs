@@ -134,6 +134,7 @@ pub(super) fn comment(host: &Host, args: &Args) -> CheckResult {
         return pattern.not_found();
     }
 
+    // The two texts are the state's comment if nothing changes, and after a change.
     file.with_backup(BackupStyle::BesideFile)?.plan_content(
         new,
         "Pattern already commented",
@@ -200,7 +201,8 @@ impl CommentPattern {
         ))
     }
 
-    /// Reports the missing pattern as a prerequisite that an earlier state could still provide.
+    /// Returns the check result for a pattern that matches no line: a missing prerequisite, which
+    /// an earlier state could still provide.
     fn not_found(&self) -> CheckResult {
         CheckOutcome::missing_prerequisite(format!("{}: Pattern not found", self.regex))
     }

@@ -57,6 +57,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     }
 
     if origin.is_remote() {
+        // The checksum of a template says nothing about the rendered file.
         let checksum = origin.checksum(host)?.filter(|_| args.non_empty("template").is_none());
         let Some(old) = host.open(&file.path)? else {
             // The file is new, so the download can wait until the change is applied.
@@ -234,7 +235,7 @@ impl ManagedFile {
         {
             // A file that replaces a symlink inherits the owner and mode of the link's target, so
             // that it is equally private. It never inherits set-id bits, and it inherits nothing
-            // through an unsafe link.
+            // through another user's link to a file that this user does not own.
             let target = Permissions::of(&target);
             permissions = permissions
                 .or(Permissions { mode: target.mode.map(|mode| mode & 0o777), ..target });
@@ -279,6 +280,8 @@ impl ManagedFile {
 
             let suffix = self.args.text("tmp_ext")?.unwrap_or_default();
             let mut content = content.open()?;
+
+            // The command may run as another user, who must be able to read the copy.
             let reader = host.with_login(Program::default()).runas.and_then(|user| host.uid(&user));
             let copy = TemporaryFile::create(&dir, &suffix, reader, permissions.uid).and_then(
                 |(copy, mut file)| {

@@ -85,6 +85,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> CheckResult {
                 host.replace(&path, &mut io::empty(), Permissions::default())?;
             }
 
+            // `UTIME_NOW` tells the kernel to use the current time.
             let [last_access, last_modification] = times.map(|time| Timespec {
                 tv_sec: time.unwrap_or(0),
                 tv_nsec: time.map_or(UTIME_NOW, |_| 0),
@@ -311,6 +312,7 @@ pub(super) fn move_over(
     // The paths are on different file systems, so copy the source and then remove it.
     build_atomically(host, to, |unfinished| {
         let copy =
+            // `-a` preserves all attributes, and `-T` copies to the path instead of into it.
             Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
         host.execute(&copy.path_arg("", host.path(unfinished), Access::Entry))
     })?;

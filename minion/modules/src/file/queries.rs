@@ -101,7 +101,8 @@ pub(super) fn not_found(path: &str) -> FunctionError {
 
 /// Returns the `path` argument with `~` expanded.
 ///
-/// Fails if the argument is missing, or if a parent directory is reached through an unsafe link.
+/// Fails if the argument is missing, or if another user's symbolic link leads to a parent directory
+/// that this user does not own.
 pub(super) fn path_arg(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let path = expand_home(host, &args.required_text("path")?);
     host.check_parents(&path)?;

@@ -22,7 +22,8 @@ enum DesiredEntry {
     Link { target: String },
 }
 
-/// The desired entries by path. The order of the map puts each directory before its contents.
+/// The files, directories and links that a `file.recurse` state should create, by path. The order
+/// of the map puts each directory before its contents.
 type DesiredEntries = BTreeMap<PathBuf, DesiredEntry>;
 
 impl DesiredEntry {
@@ -243,7 +244,8 @@ fn add_entries(
             && !excluded.matches(&entry.path)?;
 
         // An entry conflicts if an earlier item is a file or link above it, or is at or below its
-        // path.
+        // path. `items` is sorted, so only the first item from `path` onwards can be at or below
+        // it.
         let conflicts = path.ancestors().any(|ancestor| {
             items.get(ancestor).is_some_and(|item| *item != DesiredEntry::Directory)
         }) || items

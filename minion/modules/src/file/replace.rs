@@ -40,6 +40,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     } else {
         match if_not_found {
             None => file.text.clone(),
+            // The file already has the line.
             Some(_)
                 if regex(args, &format!("(?m)^{}\\r?$", Regex::escape(&line)))?
                     .is_match(&file.text)? =>

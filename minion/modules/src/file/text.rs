@@ -136,7 +136,8 @@ impl TextFile {
 
     /// Replaces the file's content with `new`, keeping its owner and mode.
     ///
-    /// Fails for the same reasons as [`Self::write_with`].
+    /// Fails if the text cannot be encoded, the parent directory is missing without `makedirs`, or
+    /// the file cannot be written.
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), FunctionError> {
         self.write_with(host, new, Permissions::default())
     }

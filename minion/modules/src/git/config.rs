@@ -10,8 +10,8 @@ use saltern_wire::Map;
 use serde_json::json;
 
 /// Returns a git runner and the option that selects the configuration file. That is `--global` if
-/// the `global` argument is set, and otherwise `--local` for the repository in the argument called
-/// `argument`.
+/// the `global` argument is set, and otherwise `--local`. `argument` is the name of the argument in
+/// `args` that holds the repository's path, such as `repo` or `cwd`.
 ///
 /// Fails if an argument is missing or malformed.
 pub(super) fn scope(
@@ -114,9 +114,9 @@ pub(super) fn unset(host: &Host, args: &Args) -> CheckResult {
     }
 
     // Each entry is a key and a value, separated by a newline. Group the values by key.
-    let items =
+    let entries =
         query_entries(host, &git, &[scope_option, "--get-regexp", "--", &key_regex, &value_regex])?;
-    let pairs = || items.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
+    let pairs = || entries.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
     let changes: Map = pairs()
         .map(|(key, _)| {
             (key.into(), pairs().filter(|pair| pair.0 == key).map(|pair| pair.1).collect())
@@ -126,7 +126,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> CheckResult {
     if changes.is_empty() {
         return CheckOutcome::in_sync("No matching keys are set");
     }
-    if items.len() > changes.len() && !args.flag("all", false)? {
+    if entries.len() > changes.len() && !args.flag("all", false)? {
         return Err(FunctionError::Failed(format!(
             "A key that matches {name} has several values: set all to unset them"
         )));

@@ -169,8 +169,8 @@ fn allowed_options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionEr
 }
 
 /// Runs a read-only git command in the repository in the `cwd` argument, and returns its output.
-fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, FunctionError> {
-    open(host, args)?.read(host, words)
+fn read(host: &Host, args: &Args, arguments: &[&str]) -> Result<String, FunctionError> {
+    open(host, args)?.read(host, arguments)
 }
 
 /// Runs the git subcommand `command` in the repository in the `cwd` argument, and returns its
@@ -281,14 +281,14 @@ fn status(host: &Host, args: &Args) -> FunctionResult {
     let output = read(host, args, &["status", "--porcelain", "-z", "--no-renames"])?;
     let mut files = BTreeMap::<_, Vec<_>>::new();
     for (code, path) in output.split('\0').filter_map(|line| line.split_at_checked(3)) {
-        let state = match code.trim() {
+        let status_name = match code.trim() {
             "M" => "modified",
             "D" => "deleted",
             "A" => "new",
             "??" => "untracked",
             other => other,
         };
-        files.entry(state).or_default().push(path);
+        files.entry(status_name).or_default().push(path);
     }
     Ok(json!(files).into())
 }

@@ -108,6 +108,8 @@ pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
 
             // Report what really changed, even if the update failed part of the way.
             let mut changes = old.changes(&repository.snapshot(host)?);
+
+            // `check_out` returns true if it discarded local commits or changes.
             if updated == Ok(true) {
                 changes.insert("forced update".into(), true.into());
             }
@@ -176,16 +178,18 @@ impl RepositorySnapshot {
             self.upstream != new.upstream,
         ];
 
-        let pairs = reported_values(self)
+        let old_and_new = reported_values(self)
             .into_iter()
             .zip(reported_values(new))
             .map(|(old, new)| json!({"old": old, "new": new}));
-        let named = ["remote", "revision", "local branch", "upstream"]
+        let named_changes = ["remote", "revision", "local branch", "upstream"]
             .map(String::from)
             .into_iter()
-            .zip(pairs);
-        let mut changes: Map =
-            named.zip(differs).filter_map(|(change, differs)| differs.then_some(change)).collect();
+            .zip(old_and_new);
+        let mut changes: Map = named_changes
+            .zip(differs)
+            .filter_map(|(change, differs)| differs.then_some(change))
+            .collect();
 
         // Report the changed refs and the flags, leaving out empty lists and false values.
         let new_or_moved = || {
@@ -295,8 +299,9 @@ impl DeclaredRepository {
         Ok(true)
     }
 
-    /// Returns the change that checks out the files of an interrupted clone, and then runs the
-    /// state's `check` function again and applies its result.
+    /// Returns a pending change for a clone that was interrupted before its checkout. Applying it
+    /// checks out the files, then calls `check` (the check function of `git.latest` or
+    /// `git.cloned`) again and applies the change that this returns.
     fn plan_first_checkout(self, check: CheckFn) -> CheckResult {
         CheckOutcome::needs_change(
             StateResult::new(
@@ -333,8 +338,8 @@ impl DeclaredRepository {
     /// Returns the id of the commit that `rev` refers to on the remote. If `rev` is not a ref but
     /// consists of hex digits, it is returned as a possibly abbreviated id.
     ///
-    /// Returns `None` if the remote has no `HEAD` and is empty, or the clone is bare. Fails for any
-    /// other unknown `rev`.
+    /// Returns `None` if `rev` is `HEAD`, the remote has no `HEAD`, and either the remote is empty
+    /// or the local repository is bare. Fails for any other unknown `rev`.
     fn remote_commit(&self) -> Result<Option<String>, FunctionError> {
         match self.named_ref() {
             // For an annotated tag, the entry `name^{}` has the commit that it points to.
@@ -406,10 +411,12 @@ impl DeclaredRepository {
             refs: self.mirrored_refs(parse_refs(
                 &git.read_optional(host, &["show-ref"])?.unwrap_or_default(),
             ))?,
+            // `-uno` ignores untracked files.
             is_dirty: has_work_tree
                 && !git
                     .read(host, &["status", "--porcelain", "-uno", "--ignore-submodules"])?
                     .is_empty(),
+            // Git begins the line of an up-to-date submodule with a space.
             has_stale_submodules: has_work_tree
                 && self.args.flag("submodules", false)?
                 && git
@@ -464,7 +471,8 @@ impl DeclaredRepository {
         Ok(new)
     }
 
-    /// Returns the change that clones the repository and checks out `rev`.
+    /// Returns a pending change that, when applied, clones the repository and checks out the
+    /// revision in the state's `rev` argument.
     ///
     /// Fails if the target directory is not empty, unless `force_clone` allows emptying it. The
     /// root directory is never emptied.
@@ -552,6 +560,7 @@ impl DeclaredRepository {
                 .then(|| format!("refs/heads/{branches}:{local_prefix}/{branches}")),
         );
 
+        // The `+` lets the fetch overwrite a tag that has moved.
         let fetch =
             fetch.args(self.follows_tags()?.then(|| format!("+refs/tags/{tags}:refs/tags/{tags}")));
         let output = host.run(&fetch.args(self.named_ref()))?;
@@ -594,6 +603,8 @@ impl DeclaredRepository {
             let base = switch_to.map_or(Ok(old.commit.clone()), |branch| {
                 git.resolve_commit(host, &format!("refs/heads/{branch}"))
             })?;
+
+            // Git answers with its exit code, so this yields `Some` if `base` is an ancestor.
             let is_ancestor = |base: String| {
                 git.read_optional(host, &["merge-base", "--is-ancestor", &base, &commit])
             };
@@ -601,15 +612,16 @@ impl DeclaredRepository {
                 && !git
                     .read(host, &["rev-list", "-1", "HEAD", "--not", "--glob=refs/*", &commit])?
                     .is_empty();
-            let is_fast_forward = match base {
-                Some(base) => is_ancestor(base)?.is_some(),
-                None => true,
+            let loses_commits = match base {
+                _ if orphans_head => true,
+                Some(base) => is_ancestor(base)?.is_none(),
+                None => false,
             };
-            let loses_commits = orphans_head || !is_fast_forward;
             self.check_losses(loses_commits, old.is_dirty, switch_to.is_some())?;
             is_forced = loses_commits || old.is_dirty;
 
-            // Switch the branch, or move the current one.
+            // Switch the branch, or move the current one. `-B` creates or resets the branch, and
+            // `-f` discards uncommitted changes.
             let is_hard = is_forced || old.commit.is_none() && self.may_reset();
             match switch_to {
                 Some(branch) => git.run(

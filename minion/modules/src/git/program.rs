@@ -40,6 +40,8 @@ impl Git {
         dir: &str,
         url: &str,
     ) -> Result<Self, FunctionError> {
+        // Git must not run a repository's file monitor, prompt for input, take optional locks, or
+        // open an editor.
         let program = Program::new("git")
             .args(["-c", "core.fsmonitor=false"])
             .runas(args.non_empty_text("user")?);
@@ -82,8 +84,9 @@ impl Git {
                 .env("GIT_SSH_COMMAND", &ssh);
         }
 
-        // Check the paths for unsafe links, but do not pin them to file descriptors. Git makes its
-        // paths absolute and opens them by name, so pinning would not help.
+        // Reject paths that lead through a symlink that another user could have planted, but do not
+        // pin them to file descriptors. Git makes its paths absolute and opens them by name, so
+        // pinning would not help.
         let dir = host.followed_path(dir.as_ref());
         let local_remote =
             Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));

@@ -1,5 +1,5 @@
-//! Collects facts about the host under Salt's grain names, and merges the layers of grains into one
-//! map.
+//! Collects facts about the host under Salt's grain names, and merges them with the grains from the
+//! configuration and from `grains.setval`.
 //!
 //! ```text
 //!   host facts ← `grains:` of the configuration ← grains.setval             the later one wins

@@ -11,7 +11,8 @@ use std::path::Path;
 /// grain to choose their syntax.
 const SALT_VERSION: &str = "3008.5";
 
-/// Pairs of a text in the firmware's vendor or product name and Salt's name for that hypervisor.
+/// The known hypervisors. Each pair is a substring to look for in the firmware's vendor or product
+/// name, and the value that Salt's `virtual` grain then has.
 const HYPERVISORS: [(&str, &str); 9] = [
     ("KVM", "kvm"),
     ("QEMU", "kvm"),
@@ -38,6 +39,7 @@ pub(super) fn add(facts: &mut Map) {
         .filter_map(|line| line.split_whitespace().next()?.parse().ok())
         .partition(IpAddr::is_ipv4);
 
+    // Find the name of the user's group. A row is `name:password:gid:members`.
     let groups = read_or_empty("/etc/group");
     let gid = facts["gid"].to_string();
     let group = groups
@@ -45,7 +47,7 @@ pub(super) fn add(facts: &mut Map) {
         .find(|row| row.split(':').nth(2) == Some(&gid))
         .and_then(|row| row.split(':').next());
 
-    let more = [
+    let extra_grains = [
         ("dns", dns_grain(&read_or_empty("/etc/resolv.conf"))),
         ("fqdn_ip4", json!(v4)),
         ("fqdn_ip6", json!(v6)),
@@ -56,7 +58,7 @@ pub(super) fn add(facts: &mut Map) {
         ("virtual", json!(virtualization())),
     ];
 
-    facts.extend(more.map(|(name, value)| (name.into(), value)));
+    facts.extend(extra_grains.map(|(name, value)| (name.into(), value)));
 
     // Take the Python version from the link's target, such as `python3.11`, without running it.
     let python = std::fs::canonicalize("/usr/bin/python3").unwrap_or_default();

@@ -34,6 +34,7 @@ impl IniDocument {
     /// Parses the text of an INI file whose keys and values are separated by `separator`. A line
     /// that is indented more than the preceding option continues that option's value.
     pub(super) fn parse(text: &str, separator: &str) -> Self {
+        // Ignore whitespace around the separator, unless it consists only of whitespace.
         let separator =
             Some(separator.trim()).filter(|stripped| !stripped.is_empty()).unwrap_or(separator);
         let mut sections = Vec::new();

@@ -136,8 +136,9 @@ fn set_options(
 
 /// Applies `ini.options_absent` to `document`, and returns the removed options with their values.
 ///
-/// In the `sections` argument, a list or map names the options to remove from that section. With
-/// any other value, the key names an option before the first section.
+/// Each entry of the `sections` argument maps a section's name to a list or map of the options to
+/// remove from it. If an entry's value is neither, its name is that of an option to remove from
+/// before the first section.
 fn options_absent(document: &mut IniDocument, args: &Args) -> Result<Map, FunctionError> {
     let mut remove = |section: &str, keys: Vec<String>| {
         let mut removed = document.options(section);

@@ -60,15 +60,18 @@ type CompareFn = fn(&FilterTable<'_>) -> CommandsResult;
 /// `iptables --table TABLE`.
 type CommandsResult = Result<Vec<Vec<String>>, FunctionError>;
 
-/// Checks an `iptables` state by calling `compare` for each of its rules. The change runs all
-/// needed commands, and then saves the rules if requested.
+/// Checks an `iptables` state. For each rule, chain or policy that the state declares, `compare`
+/// returns the `iptables` commands that are needed to establish it.
+///
+/// Applying the result runs these commands, and then saves the kernel's rules to a file if the
+/// `save` argument is set.
 fn check(host: &Host, args: &Args, compare: CompareFn) -> CheckResult {
     let name = args.required_text("name")?;
     let declarations = declarations(args)?;
     let mut needed = Vec::new();
     for args in &declarations {
         match FilterTable::new(host, args).and_then(|filter| filter.pending_changes(compare)) {
-            Ok(more) => needed.extend(more),
+            Ok(commands) => needed.extend(commands),
             Err(failure) => return CheckOutcome::or_missing_prerequisite(Err(failure)),
         }
     }
@@ -94,13 +97,14 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
     args.list("rules").iter().cloned().map(bind).collect()
 }
 
-/// Runs the commands that one rule needs. The rule is compared again first, because an earlier item
-/// of `rules` may have shifted the positions.
+/// Runs the `iptables` commands that `compare` returns for the one rule, chain or policy in `args`.
+/// The commands are computed again instead of being reused from the check, because an earlier item
+/// of the state's `rules` argument may have shifted the positions in the chain.
 fn apply(host: &HostMut, args: &Args, compare: CompareFn) -> Result<(), FunctionError> {
     let filter = FilterTable::new(host, args)?;
     compare(&filter)?
         .iter()
-        .try_for_each(|words| host.execute(&filter.iptables.clone().args(words)))
+        .try_for_each(|arguments| host.execute(&filter.iptables.clone().args(arguments)))
 }
 
 /// Writes the kernel's rules to the file that `save` selects, unless that file is up to date.
@@ -132,8 +136,9 @@ impl<'a> FilterTable<'a> {
         Ok(Self { host, args, is_ipv6, iptables })
     }
 
-    /// Describes the pending work for a dry run: the commands that `compare` finds, or else the
-    /// need to save the rules. The list is empty if nothing is needed.
+    /// Describes the pending work for a dry run: the `iptables` commands that `compare` returns or,
+    /// if there are none, the need to save the rules to a file. The list is empty if nothing is
+    /// needed.
     fn pending_changes(&self, compare: CompareFn) -> Result<Vec<String>, FunctionError> {
         let commands = compare(self)?;
         if commands.is_empty() {
@@ -141,7 +146,7 @@ impl<'a> FilterTable<'a> {
                 self.pending_save()?.map(|(file, _)| format!("save to {}", file.display())),
             ));
         }
-        Ok(commands.iter().map(|words| words.join(" ")).collect())
+        Ok(commands.iter().map(|arguments| arguments.join(" ")).collect())
     }
 
     /// Returns the validated chain name in the argument called `argument`. That is `chain` for most

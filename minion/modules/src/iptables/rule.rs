@@ -20,6 +20,9 @@ struct RuleBuilder {
 /// Returns the `iptables` command-line arguments for the rule that `args` describe. An argument
 /// without special handling becomes an option of the same name.
 ///
+/// `convert_argument` takes the name of a state argument, the match module that it needs (if any),
+/// and the option that it becomes.
+///
 /// Fails if a value is malformed or the rule is empty.
 pub(super) fn rule_arguments(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let mut rule = RuleBuilder { remaining: args.keywords().clone(), words: Vec::new() };

@@ -53,8 +53,8 @@ impl ActiveMount {
         self.0["source"].as_str().unwrap_or_default()
     }
 
-    /// Returns whether this mount, at the mount point `name`, is of `device`. A source that matches
-    /// the `device_name_regex` argument is accepted too.
+    /// Returns whether `device` is what is mounted here. `name` is the path of this mount point. A
+    /// mounted device whose name matches the `device_name_regex` argument is accepted too.
     ///
     /// Fails if a regular expression is invalid or a path cannot be examined.
     pub(super) fn matches_device(
@@ -122,6 +122,7 @@ impl ActiveMount {
             invisible.extend(args.items(argument)?);
         }
 
+        // `extra_mount_ignore_fs_keys` lists more such options for each file system type.
         let by_fstype = args.mapping("extra_mount_ignore_fs_keys")?;
         invisible.extend(
             by_fstype
@@ -133,6 +134,8 @@ impl ActiveMount {
         );
 
         invisible.extend((entry.fstype == "ramfs").then(|| "size".into()));
+
+        // Options that begin with `x-` are meant for user-space programs.
         let is_visible = |option: &&String| {
             !option.to_lowercase().starts_with("x-")
                 && !invisible.iter().any(|hidden| hidden == *option || hidden == key(option))

@@ -60,17 +60,18 @@ impl FstabEntry {
         text: &str,
         args: &Args,
     ) -> Result<Option<(String, &'static str)>, ArgumentError> {
-        let own = self.comparable();
-        let compared = self.identifying_fields(args)?;
+        let desired = self.comparable();
+        let identifying_fields = self.identifying_fields(args)?;
         let mut is_present = false;
         let mut is_updated = false;
         let mut lines: Vec<String> = Vec::new();
         for line in text.lines() {
-            let other = Self::parse(line).map(|entry| entry.comparable());
-            let other =
-                other.filter(|other| compared.iter().all(|index| other[*index] == own[*index]));
-            is_present |= other.is_some();
-            let differs = other.is_some_and(|other| other != own);
+            let existing = Self::parse(line).map(|entry| entry.comparable());
+            let existing = existing.filter(|existing| {
+                identifying_fields.iter().all(|index| existing[*index] == desired[*index])
+            });
+            is_present |= existing.is_some();
+            let differs = existing.is_some_and(|existing| existing != desired);
             is_updated |= differs;
             lines.push(if differs { self.line() } else { line.into() });
         }

@@ -86,6 +86,7 @@ fn mounted(host: &Host, args: &Args) -> CheckResult {
             }
 
             if args.flag("mount", true)? {
+                // The empty string adds no options to those of the entry.
                 steps.programs = vec![mount(host, args, &entry, "")?];
                 changes["mount"] = json!(true);
             }
@@ -110,13 +111,16 @@ fn mounted(host: &Host, args: &Args) -> CheckResult {
         Some(active) => {
             let is_former =
                 |old: &FstabEntry| persists && old.is_at(name) && old.device == entry.device;
-            let former =
+            let former_options =
                 fstab.lines().filter_map(FstabEntry::parse).find(is_former).map(|old| old.options);
-            let wrong = active.wrong_options(host, args, &entry, &former.unwrap_or_default())?;
-            if !wrong.is_empty() {
+            let wrong_options =
+                active.wrong_options(host, args, &entry, &former_options.unwrap_or_default())?;
+            if !wrong_options.is_empty() {
                 steps.programs = remount(host, args, &entry)?;
-                changes["umount"] =
-                    json!(format!("Forced remount because options ({}) changed", wrong.join(",")));
+                changes["umount"] = json!(format!(
+                    "Forced remount because options ({}) changed",
+                    wrong_options.join(",")
+                ));
             }
         }
     }
@@ -200,7 +204,8 @@ fn desired_entry(host: &Host, args: &Args) -> Result<FstabEntry, FunctionError> 
     })
 }
 
-/// Returns the path and the text of the fstab file that the `fstab_path` argument names.
+/// Returns the path and the text of the fstab file. The path is the `config` argument, which
+/// defaults to `/etc/fstab`.
 fn read_fstab(host: &Host, args: &Args) -> Result<(String, String), FunctionError> {
     let fstab_path = args.non_empty_line("config")?.unwrap_or("/etc/fstab".into());
     host.read_config(&fstab_path).map(|text| (fstab_path, text))

@@ -15,8 +15,9 @@ use serde_json::Value;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 
-/// The connection settings, as pairs of Salt's name and the client's option. Salt's name has the
-/// prefix `connection_` as an argument, and `mysql.` as a minion setting.
+/// The connection settings, as pairs of Salt's name and the MySQL client's option. Salt's name
+/// takes a prefix: `host` is `connection_host` as a state argument, and `mysql.host` as a minion
+/// setting.
 const CONNECTION: [(&str, &str); 6] = [
     ("host", "host"),
     ("port", "port"),
@@ -120,8 +121,9 @@ impl MysqlClient {
             .map_err(cannot("understand", "mysql"))
     }
 
-    /// Returns a pending change that runs `sql` when it is applied. `subject` and `verb` form the
-    /// state's comment, as in [`Found::known_change`].
+    /// Returns a pending change that runs `sql` when it is applied, and reports `changes`.
+    /// `subject` (such as "Database shop") and the past participle `verb` (such as "created") form
+    /// the state's comment.
     pub(super) fn plan_change(
         self,
         subject: &str,

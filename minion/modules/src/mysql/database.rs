@@ -11,6 +11,9 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let name = checked_line("name", &args.required_text("name")?)?;
     let client = MysqlClient::new(host, args)?;
     let subject = format!("Database {name}");
+
+    // The row holds the database's current settings. It is JSON null if the database does not
+    // exist.
     let row = find(host, &client, &name)?.unwrap_or_default();
 
     // Build the clause that `CREATE` and `ALTER` share. `utf8mb3` is another name for `utf8`.

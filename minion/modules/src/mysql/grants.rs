@@ -49,18 +49,18 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
         ));
     };
 
-    let held = grant.current_privileges(host)?;
+    let current = grant.current_privileges(host)?;
     let tls = required_tls(args, &user)?;
     let mut statements =
         Vec::from_iter(tls.map(|tls| format!("ALTER USER {} REQUIRE {tls}", grant.account.sql())));
 
     // With `revoke_first`, also revoke the privileges that the state does not list.
-    if !grant.privileges.iter().all(|privilege| covers(&held, privilege)) {
+    if !grant.privileges.iter().all(|privilege| covers(&current, privilege)) {
         if args.flag("revoke_first", false)? {
             statements.extend(grant.statements(
                 "REVOKE",
                 "FROM",
-                held.difference(&grant.privileges),
+                current.difference(&grant.privileges),
             ));
         }
         statements.extend(grant.statements("GRANT", "TO", grant.privileges.iter()));
@@ -82,14 +82,14 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
 /// account has.
 pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
     let grant = Grant::read(host, args)?;
-    let held = match grant.account.find(host, &grant.client)? {
+    let current = match grant.account.find(host, &grant.client)? {
         Some(_) => grant.current_privileges(host)?,
         None => Privileges::new(),
     };
     let statements = grant.statements(
         "REVOKE",
         "FROM",
-        grant.privileges.iter().filter(|privilege| covers(&held, privilege)),
+        grant.privileges.iter().filter(|privilege| covers(&current, privilege)),
     );
 
     if statements.is_empty() {
@@ -113,52 +113,49 @@ impl Grant {
         let grant = args.required_text("grant")?;
         let database = checked_line("database", &args.required_text("database")?)?;
         let account = Account::read(args, "user")?;
-        let mut named = parse_privileges(&grant)?;
+        let mut privileges = parse_privileges(&grant)?;
         if args.flag("grant_option", false)? {
-            named.insert(GRANT_OPTION.into());
+            privileges.insert(GRANT_OPTION.into());
         }
         let subject = format!("Grant {grant} on {database} to {account}");
         let object = quote_object(&database, args.flag("escape", true)?)?;
-        Ok(Self {
-            client: MysqlClient::new(host, args)?,
-            account,
-            object,
-            privileges: named,
-            subject,
-        })
+        Ok(Self { client: MysqlClient::new(host, args)?, account, object, privileges, subject })
     }
 
     /// Queries the privileges that the account currently has on this object. Privileges that are
     /// granted to `PUBLIC` do not count.
     fn current_privileges(&self, host: &Host) -> Result<Privileges, FunctionError> {
         let separator = format!(" ON {} TO ", self.object);
-        let mut held = Privileges::new();
+        let mut current = Privileges::new();
         let output =
             self.client.run_sql(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
+
+        // A line of the output reads `GRANT <list> ON <object> TO <rest>`, where `rest` is the
+        // grantee and the options.
         for (list, rest) in
             output.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&separator))
         {
             if !rest.starts_with("PUBLIC") {
-                held.extend(parse_privileges(list)?);
+                current.extend(parse_privileges(list)?);
                 if rest.contains(" WITH GRANT OPTION") {
-                    held.insert(GRANT_OPTION.into());
+                    current.insert(GRANT_OPTION.into());
                 }
             }
         }
 
         // On `*.*`, MySQL 8 lists every privilege instead of `ALL PRIVILEGES`. Add `ALL PRIVILEGES`
         // if the account has every privilege that the server supports.
-        if self.privileges.contains(ALL) && held.contains("SUPER") {
+        if self.privileges.contains(ALL) && current.contains("SUPER") {
             let known = self.client.run_sql(host, "SHOW PRIVILEGES")?.to_uppercase();
             let mut known = known.lines().filter_map(|row| row.split('\t').next());
-            if known
-                .all(|name| held.contains(name) || ["USAGE", "PROXY", GRANT_OPTION].contains(&name))
-            {
-                held.insert(ALL.into());
+            if known.all(|name| {
+                current.contains(name) || ["USAGE", "PROXY", GRANT_OPTION].contains(&name)
+            }) {
+                current.insert(ALL.into());
             }
         }
 
-        Ok(held)
+        Ok(current)
     }
 
     /// Builds the statements that grant or revoke `privileges`. `verb` and `preposition` are either
@@ -218,6 +215,7 @@ fn parse_privileges(list: &str) -> Result<Privileges, ArgumentError> {
             return Err(ArgumentError(format!("grant takes privileges only, not {name}")));
         }
 
+        // Replace a synonym with the privilege's canonical name.
         let name = SYNONYMS
             .iter()
             .find(|(synonym, _)| *synonym == name)
@@ -240,11 +238,13 @@ fn parse_privileges(list: &str) -> Result<Privileges, ArgumentError> {
     Ok(privileges)
 }
 
-/// Quotes the `database.table` in `given` as `SHOW GRANTS` prints it.
+/// Quotes `given`, an object of the form `database.table`, as `SHOW GRANTS` prints it. Fails if it
+/// has no dot.
 ///
-/// If `escapes` is true, underscores in the database of `database.*` are escaped, because they
-/// would match any character. Otherwise, the state has quoted the names itself, and may prefix them
-/// with a routine type such as `PROCEDURE`.
+/// `escapes` is the state's `escape` argument. If it is true, the names are unquoted, and for
+/// `database.*` the underscores in the database's name are escaped, because they would match any
+/// character. If it is false, the names may already be quoted, and may follow a routine type such
+/// as `PROCEDURE`.
 fn quote_object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     let (database, table) = given
         .rsplit_once('.')

@@ -72,6 +72,9 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let account = Account::read(args, "name")?;
     let client = MysqlClient::new(host, args)?;
     let (plugin, credential) = desired_authentication(host, args, &client)?;
+
+    // In the SQL, `AS` sets a ready-made hash, and `BY` lets the server hash the password. An empty
+    // hash means that there is no password.
     let clause = match &credential {
         Credential::Hash(hash) if hash.is_empty() => String::new(),
         Credential::Hash(hash) => format!("AS {}", literal(hash)),

@@ -48,10 +48,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Returns a pip runner for a read-only function.
+/// Returns a pip runner for a read-only execution function, such as `pip.list`. `bin_env` is the
+/// argument that names a virtual environment or an executable.
 ///
-/// If the minion is root and another user owns part of the path to `bin_env`, pip runs as that
-/// user. Fails if more than one user other than root could put code there.
+/// Running pip executes code from `bin_env`. So if the minion is root and another user owns part of
+/// that path, pip runs as that user. Fails if more than one user other than root could put code
+/// there.
 fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     let pip = Pip::from_args(host, args)?;
     let Some(bin_env) = args
@@ -66,7 +68,7 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     } else {
         Path::new(&bin_env).join("bin/python")
     };
-    let missing = || {
+    let not_found_error = || {
         FunctionError::Failed(format!(
             "bin_env has to be an absolute path that exists, not {bin_env}"
         ))
@@ -76,23 +78,27 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     // Collect the owners other than root, and look for parts that are writable by everyone, or by
     // the group if root owns them.
     let mut owners = BTreeSet::new();
-    let mut is_shared = false;
+    let mut is_writable_by_others = false;
     for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
-        let metadata =
-            host.symlink_metadata(part)?.filter(|_| part.is_absolute()).ok_or_else(missing)?;
+        let metadata = host
+            .symlink_metadata(part)?
+            .filter(|_| part.is_absolute())
+            .ok_or_else(not_found_error)?;
+        let is_sticky = metadata.mode() & 0o1000 != 0;
+        let is_world_writable = metadata.mode() & 0o002 != 0;
+        let is_group_writable = metadata.mode() & 0o020 != 0;
+
         // The mode of a link is meaningless, and a sticky directory above the environment
         // (such as /tmp) does not let others replace its entries.
-        let is_protected =
-            metadata.is_symlink() || (metadata.mode() & 0o1000 != 0 && !part.starts_with(&bin_env));
-        is_shared |= !is_protected
-            && (metadata.mode() & 0o002 != 0
-                || (metadata.uid() == 0 && metadata.mode() & 0o020 != 0));
+        let is_protected = metadata.is_symlink() || (is_sticky && !part.starts_with(&bin_env));
+        is_writable_by_others |=
+            !is_protected && (is_world_writable || (metadata.uid() == 0 && is_group_writable));
         if metadata.uid() != 0 {
             owners.insert(metadata.uid());
         }
     }
 
-    if is_shared || owners.len() > 1 {
+    if is_writable_by_others || owners.len() > 1 {
         return Err(FunctionError::Failed(format!(
             "More than one user can put code into {bin_env}: ask its pip by cmd.run"
         )));

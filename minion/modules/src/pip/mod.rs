@@ -75,6 +75,7 @@ impl Pip {
             }
         };
 
+        // Pass the arguments that pip reads from environment variables.
         for (name, variable) in
             ENV_PARAMETERS.into_iter().filter(|(name, _)| args.get(name).is_some())
         {
@@ -85,7 +86,8 @@ impl Pip {
             program = program.env(name, value);
         }
 
-        // Declare the local paths, so that they are checked for unsafe links.
+        // Declare the local paths, so that pip is not run if one of them leads through a symlink
+        // that another user could have planted.
         for name in PATH_PARAMETERS.split_whitespace() {
             program = program.uses(args.texts(name)?, Access::ByName);
         }

@@ -82,6 +82,7 @@ impl InstallRequest {
             }
         }
 
+        // Each table maps a Salt argument to a pip option. A switch is an option without a value.
         let mut options = args.options(OPTIONS)?;
         options.extend(
             [args.switches(SWITCHES)?, args.switches(REPLACING_SWITCHES)?]
@@ -122,11 +123,11 @@ impl InstallRequest {
     /// Fails if an argument is malformed, a requirements file cannot be fetched, or pip's report
     /// cannot be parsed.
     pub(super) fn predict(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
-        let names = self.names()?;
+        let requested = self.names()?;
 
         // An earlier state may still provide pip, the environment or the user. Until then, assume
         // that everything will be installed.
-        let Ok(installed) = self.pip.installed(host) else { return Ok(Some(names)) };
+        let Ok(installed) = self.pip.installed(host) else { return Ok(Some(requested)) };
         let is_met = |specifier: &String| match specifier.split_once("==") {
             Some((name, version)) => version_of(&installed, name) == Some(version.trim()),
             None => version_of(&installed, specifier).is_some(),
@@ -134,9 +135,9 @@ impl InstallRequest {
 
         // Skip the dry run if only plain names or exact versions are requested, all of them are
         // installed, and no option forces a replacement.
-        if names == self.specifiers
-            && names.iter().all(is_met)
-            && (names.is_empty() || self.args.switches(REPLACING_SWITCHES)?.is_empty())
+        if requested == self.specifiers
+            && requested.iter().all(is_met)
+            && (requested.is_empty() || self.args.switches(REPLACING_SWITCHES)?.is_empty())
         {
             return Ok(Some(Vec::new()));
         }
@@ -146,12 +147,15 @@ impl InstallRequest {
             return Ok(None);
         }
 
-        // Let pip resolve the request. This fails on versions of pip without `--dry-run`.
+        // Let pip resolve the request. This fails on versions of pip without `--dry-run`. `_files`
+        // keeps the temporary copies of the requirements files until pip has run.
         let (dry_run, _files) =
             self.complete_command(host, self.pip.command("install --dry-run --quiet --report=-"))?;
         let Ok(report) = host.output(&dry_run) else { return Ok(None) };
         let planned =
             packages_from_json(&parse(&report)?["install"], "/metadata/name", "/metadata/version");
+
+        // With `force_reinstall`, a planned package counts even if it is already installed.
         let is_forced = self.args.flag("force_reinstall", false)?;
         Ok(Some(packages_not_in(&planned, &if is_forced { Packages::new() } else { installed })))
     }
@@ -274,7 +278,8 @@ fn copy_with_includes(
 
         write().map_err(cannot("write", &copy))?;
 
-        // Queue the files that this file includes.
+        // Queue the files that this file includes with a line such as `-r other.txt`. Absolute
+        // paths and URLs need no copy.
         for line in String::from_utf8_lossy(&content).lines() {
             let included = ["--requirement", "--constraint", "-r", "-c"]
                 .iter()

@@ -50,6 +50,8 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
         specifiers(args, if uses_name { "name" } else { "pkgs" })?,
         args,
     )?;
+
+    // The packages that pip would install, or `None` if only installing can tell.
     let predicted = request.predict(host)?;
     let names = request.names()?;
 
@@ -61,7 +63,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     };
 
     let apply = move |host: &HostMut| {
-        let [added, _] = request.install(host)?;
+        let [added, _removed] = request.install(host)?;
         let added = if added.is_empty() { reinstalled } else { added };
         Ok(StateResult::new(
             if added.is_empty() { UNCHANGED } else { "All packages were successfully installed" },

@@ -55,6 +55,7 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
         Some(request.names()?)
     };
 
+    // `verb` is for the comment of a dry run, and `comment` is for a real run.
     let (verb, comment) = match (exists, clears) {
         (false, _) => ("created", "Created new virtualenv"),
         (true, true) => ("cleared", "Cleared existing virtualenv"),
@@ -92,6 +93,7 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
         Ok(StateResult::new(comment, changes))
     };
 
+    // Without a prediction from pip, only a real run can tell whether anything changes.
     if predicted_packages.is_some() {
         CheckOutcome::needs_change(predicted, apply)
     } else {
@@ -107,8 +109,12 @@ fn creation_command(
     clears: bool,
     args: &Args,
 ) -> Result<Program, FunctionError> {
+    // Prefer the `virtualenv` program. `None` means that Python's own `venv` module is used
+    // instead.
     let virtualenv = match args.non_empty_line("venv_bin")? {
-        Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),
+        Some(executable) => {
+            (!matches!(executable.as_str(), "venv" | "pyvenv")).then(|| Program::new(executable))
+        }
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
     };
 
@@ -126,6 +132,8 @@ fn creation_command(
                 .args(["-m", "venv"]),
         };
 
+    // `path_arg` adds `dir` as an argument, and `uses` only declares a path. `Access::Execute` says
+    // that code runs from the path, so root refuses it if another user can change it.
     Ok(program
         .args(args.switches(&[("system_site_packages", "--system-site-packages")])?)
         .args(args.options(&[("prompt", "--prompt")])?)

@@ -51,11 +51,14 @@ impl PackageProvider for Apt {
         name.split_once(':').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
     }
 
+    /// Reads dpkg's database, and groups the packages by their status.
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
         let mut inventory = Inventory::default();
         for line in
             host.output(&host.tool("dpkg-query --show --showformat").arg(INVENTORY_FORMAT))?.lines()
         {
+            // A line has five fields. `selection` is what the administrator wants for the package,
+            // and `status` is how far dpkg has got.
             let mut fields = line.split('\t');
             let [name, version, selection, status, provides] =
                 [(); 5].map(|()| fields.next().unwrap_or_default());
@@ -87,6 +90,7 @@ impl PackageProvider for Apt {
         Ok(inventory)
     }
 
+    /// Runs `apt-get update`, and returns for each repository index whether it was fetched.
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
         // Skip the update if the indexes are younger than `cache_valid_time` seconds.
         let now_s = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed();
@@ -99,8 +103,9 @@ impl PackageProvider for Apt {
         let update =
             host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
 
-        // Report each index as Salt does: true if fetched, false on error, null if unchanged.
-        let index = |line: &str| {
+        // Report each index as Salt does: true if fetched, false on error, null if unchanged. A
+        // line reads like `Get:1 http://host stable InRelease [151 kB]`.
+        let parse_index_line = |line: &str| {
             let (verb, index) = line.split_once(' ')?;
             let fetched = match verb.split_once(':')?.0 {
                 "Get" => Value::Bool(true),
@@ -111,7 +116,11 @@ impl PackageProvider for Apt {
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
 
-        Ok(run_when_unlocked(host, &update, args)?.checked()?.lines().filter_map(index).collect())
+        Ok(run_when_unlocked(host, &update, args)?
+            .checked()?
+            .lines()
+            .filter_map(parse_index_line)
+            .collect())
     }
 
     fn available_versions(
@@ -132,10 +141,10 @@ impl PackageProvider for Apt {
                 }
                 (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
                 (["Installed:", _], _) => {}
-                (["***", version, priority] | [version, priority], Some((_, offer))) => {
-                    if priority.parse::<i32>().is_ok() {
-                        offer.versions.push((*version).into());
-                    }
+                (["***", version, priority] | [version, priority], Some((_, offer)))
+                    if priority.parse::<i32>().is_ok() =>
+                {
+                    offer.versions.push((*version).into());
                 }
                 _ => {}
             }
@@ -276,11 +285,9 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host
         .tool("apt-get -q -y -o APT::Cmd::Pattern-Only=true")
         .args(conflicts.iter().map(|choice| format!("-oDPkg::Options::=--force-{choice}")))
-        .args(
-            recommends.map(
-                |wanted| if wanted { "--install-recommends" } else { "--no-install-recommends" },
-            ),
-        )
+        .args(recommends.map(|enabled| {
+            if enabled { "--install-recommends" } else { "--no-install-recommends" }
+        }))
         .args(args.switches(INSTALL_SWITCHES)?)
         .args(args.options(RELEASE_OPTIONS)?))
 }
@@ -289,6 +296,8 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
 /// If an earlier dpkg run was interrupted, repairs the package database first.
 fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
     let variables = args.texts_by_name("env")?;
+
+    // Runs a program with all prompts switched off. The state's `env` takes precedence.
     let run = |program: Program| {
         let unattended = program
             .env("DEBIAN_FRONTEND", "noninteractive")
@@ -300,6 +309,7 @@ fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<
         host.change(|| run_when_unlocked(host, &program, args))
     };
 
+    // An interrupted dpkg leaves unfinished packages, or entries in its journal directory.
     let is_interrupted = || {
         Ok::<_, FunctionError>(
             !inventory(host)?.unfinished.is_empty()
@@ -348,7 +358,7 @@ fn run_when_unlocked(
     let mut waited_s = 0;
     loop {
         let output = host.query(program)?;
-        let Some(holder) =
+        let Some(lock_message) =
             output.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
         else {
             return Ok(output);
@@ -356,7 +366,7 @@ fn run_when_unlocked(
 
         if waited_s == timeout_s {
             return Err(FunctionError::Failed(format!(
-                "The package manager is still locked after {timeout_s} s ({holder}): \
+                "The package manager is still locked after {timeout_s} s ({lock_message}): \
                  run again when that process has ended, or raise lock_timeout"
             )));
         }

@@ -43,12 +43,12 @@ impl Dnf {
             .args(["repoquery", "--queryformat", r"%{name}.%{arch} %{evr}\n"])
             .args(selection);
         let output = host.output(&query)?;
-        let found = output.lines().filter_map(|line| line.split_once(' '));
-        let mut found: Vec<(String, String)> = found
+        let packages = output.lines().filter_map(|line| line.split_once(' '));
+        let mut packages: Vec<(String, String)> = packages
             .map(|(name, version)| (self.normalize(host, name).into(), version.into()))
             .collect();
-        found.sort_by(|(_, left), (_, right)| VersionScheme::Rpm.compare(left, right, false));
-        Ok(found)
+        packages.sort_by(|(_, left), (_, right)| VersionScheme::Rpm.compare(left, right, false));
+        Ok(packages)
     }
 }
 
@@ -89,13 +89,13 @@ impl PackageProvider for Dnf {
         names: &[String],
         args: &Args,
     ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
-        let mut offers = BTreeMap::<String, AvailableVersions>::new();
+        let mut available = BTreeMap::<String, AvailableVersions>::new();
         for (name, version) in self.repoquery(host, names, args)? {
-            let offer = offers.entry(name).or_default();
-            offer.candidate.clone_from(&version);
-            offer.versions.push(version);
+            let package_versions = available.entry(name).or_default();
+            package_versions.candidate.clone_from(&version);
+            package_versions.versions.push(version);
         }
-        Ok(offers)
+        Ok(available)
     }
 
     fn upgrades(&self, host: &Host, _: bool, args: &Args) -> Result<Versions, FunctionError> {
@@ -111,9 +111,9 @@ impl PackageProvider for Dnf {
     }
 
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
-        let found =
+        let output =
             host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
-        Ok(found.checked().unwrap_or_default())
+        Ok(output.checked().unwrap_or_default())
     }
 
     fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {

@@ -32,8 +32,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("pkg.version_cmp", version_cmp),
 ];
 
-/// Returns the only value in `results` by itself, or else the whole map. Salt's `pkg` functions use
-/// this shape, depending on how many names were requested.
+/// Returns the value alone if `results` has exactly one entry, and otherwise the whole map. Salt's
+/// `pkg` functions return a plain value for one package name, and a map for several.
 fn one_or_all(results: Map) -> FunctionResult {
     if results.len() == 1
         && let Some(only) = results.values().next()
@@ -103,9 +103,13 @@ fn list_pkgs(host: &Host, args: &Args) -> FunctionResult {
     let as_list = args.flag("versions_as_list", false)?;
     let list =
         if args.flag("removed", false)? { &inventory.residual } else { &inventory.installed };
-    let shown =
+    let format_versions =
         |versions: &str| if as_list { versions.split(',').collect() } else { json!(versions) };
-    Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
+    Ok(list
+        .iter()
+        .map(|(name, versions)| (name, format_versions(versions)))
+        .collect::<Value>()
+        .into())
 }
 
 /// Returns, for each of `names`, the version that the repositories would install if it is newer
@@ -218,7 +222,7 @@ fn hold(host: &HostMut, args: &Args, held: bool) -> FunctionResult {
     provider(host)?.hold(host, &names, held)?;
 
     let result_for = |name: &String| {
-        let (changes, state) = match (before.held.contains(name), held) {
+        let (changes, description) = match (before.held.contains(name), held) {
             (false, true) => (hold_change(held), "now being held"),
             (true, false) => (hold_change(held), "no longer being held"),
             (true, true) => (json!({}), "already set to be held"),
@@ -228,7 +232,7 @@ fn hold(host: &HostMut, args: &Args, held: bool) -> FunctionResult {
             "name": name,
             "changes": changes,
             "result": true,
-            "comment": format!("Package {name} is {state}.")
+            "comment": format!("Package {name} is {description}.")
         })
     };
     Ok(names.iter().map(|name| (name, result_for(name))).collect::<Value>().into())

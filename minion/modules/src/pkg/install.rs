@@ -84,11 +84,13 @@ impl InstallPlan {
             let released: Vec<String> =
                 before.held.difference(&inventory(host)?.held).cloned().collect();
             if !released.is_empty() {
+                // `true` puts the packages on hold.
                 provider.hold(host, &released, true)?;
             }
             result?;
         }
 
+        // Salt accepts both spellings of this argument. A download alone leaves nothing to verify.
         if args.flag("downloadonly", args.flag("download_only", false)?)? {
             return Ok(());
         }
@@ -136,6 +138,8 @@ impl InstallPlan {
             return Ok(is_virtual || args.flag("only_upgrade", false)?);
         };
 
+        // `scheme` is the package manager's way of ordering versions. `installed` lists the
+        // installed versions, separated by commas.
         let scheme = provider.scheme();
         let or_newer = args.flag("allow_updates", false)?;
         Ok(match version {
@@ -159,8 +163,8 @@ impl InstallPlan {
     }
 }
 
-/// Refreshes the repository indexes, at most once per run, if any package is requested in its
-/// latest version. Returns whether that is the case.
+/// Refreshes the repository indexes, at most once per state run, if any package is requested in its
+/// latest version. Returns whether any package is requested in that way.
 ///
 /// Fails if the refresh fails.
 pub(super) fn refresh_if_latest_requested(
@@ -209,27 +213,31 @@ fn to_install_item(
 ) -> Result<InstallItem, FunctionError> {
     let provider = provider(host)?;
     let name = &package.name;
-    let offer = || {
+    let query_available = || {
         Ok::<_, FunctionError>(
             available_versions(host, std::slice::from_ref(name), args)?.remove(name),
         )
     };
     match &package.version {
         VersionRequest::Any => Ok(InstallItem::Named(name.clone())),
-        VersionRequest::Latest => Ok(offer()?.map_or_else(
+        VersionRequest::Latest => Ok(query_available()?.map_or_else(
             || InstallItem::Named(name.clone()),
-            |offer| InstallItem::Version(name.clone(), offer.candidate),
+            |available| InstallItem::Version(name.clone(), available.candidate),
         )),
         VersionRequest::Within(constraint) => {
-            let AvailableVersions { candidate, versions } = offer()?.unwrap_or_default();
+            let AvailableVersions { candidate, versions } = query_available()?.unwrap_or_default();
             let scheme = provider.scheme();
+            let or_newer = false;
             let matching =
-                || versions.iter().filter(|version| constraint.allows(scheme, version, false));
+                || versions.iter().filter(|version| constraint.allows(scheme, version, or_newer));
 
-            // Prefer the package manager's own candidate, because that respects pinning.
+            // Prefer the package manager's own candidate, because that respects pinning. Otherwise
+            // take the newest version that matches.
+            let ignore_epoch = false;
             let best = matching().find(|version| **version == candidate);
-            let best = best
-                .or_else(|| matching().max_by(|left, right| scheme.compare(left, right, false)));
+            let best = best.or_else(|| {
+                matching().max_by(|left, right| scheme.compare(left, right, ignore_epoch))
+            });
             let no_match = || {
                 FunctionError::Failed(format!(
                     "No repository has {package}: the versions are {versions:?}"
@@ -248,8 +256,9 @@ fn to_install_item(
     }
 }
 
-/// Returns the modified files of the installed package `name`, except those whose type is in
-/// `ignore_types`. Returns nothing unless the `pkg_verify` argument is set.
+/// Returns the modified files of the installed package `name`. Returns an empty list unless the
+/// `pkg_verify` argument is set. File types (such as `config` or `doc`) that this argument lists
+/// under `ignore_types` are left out.
 fn altered_files(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, FunctionError> {
     if args.non_empty("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
         return Ok(Vec::new());

@@ -94,8 +94,9 @@ fn is_newer_than_all(scheme: VersionScheme, version: &str, installed: &str) -> b
     installed.split(',').all(|current| scheme.compare(version, current, false).is_gt())
 }
 
-/// Returns the packages that `args` name and that can be removed, as the package manager must be
-/// given them. If `purge` is set, this includes packages that have only configuration files left.
+/// Returns the names to pass to the package manager in order to remove the packages requested in
+/// `args`. Packages that are not installed are left out. If `purge` is set, packages that have only
+/// configuration files left are included.
 fn packages_to_remove(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
     let requested = RequestedPackage::read(host, args)?;
     let inventory = inventory(host)?;
@@ -140,7 +141,8 @@ fn track_changes(
     let after = inventory(host)?;
     let mut changes = difference(&before.installed, &after.installed);
 
-    // Also report residual and half-installed packages that are now gone.
+    // Also report the packages that were half installed or had only configuration files left, and
+    // that are now gone.
     for (old, new) in [(&before.residual, &after.residual), (&before.unfinished, &after.unfinished)]
     {
         for (name, change) in

@@ -48,18 +48,18 @@ impl PackageProvider for Pacman {
         names: &[String],
         _: &Args,
     ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError> {
-        let mut offers = BTreeMap::new();
+        let mut available = BTreeMap::new();
         for line in host.output(&host.tool("pacman --sync --list"))?.lines() {
             if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
-                && names.iter().any(|wanted| wanted == name)
+                && names.iter().any(|requested| requested == name)
             {
                 // The first repository that has the package provides the candidate version.
                 let first =
                     || AvailableVersions { candidate: version.into(), versions: Vec::new() };
-                offers.entry(name.into()).or_insert_with(first).versions.push(version.into());
+                available.entry(name.into()).or_insert_with(first).versions.push(version.into());
             }
         }
-        Ok(offers)
+        Ok(available)
     }
 
     fn upgrades(&self, host: &Host, _: bool, _: &Args) -> Result<Versions, FunctionError> {

@@ -16,7 +16,8 @@ pub(super) struct Inventory {
     pub(super) installed: Versions,
     /// The packages whose installation or removal was interrupted.
     pub(super) unfinished: Versions,
-    /// The names of the `unfinished` packages that must be unpacked again.
+    /// The names of the packages whose installation was interrupted so early that their files must
+    /// be unpacked again.
     pub(super) half_unpacked: Vec<String>,
     /// The packages that were removed except for their configuration files.
     pub(super) residual: Versions,
@@ -109,6 +110,7 @@ pub(super) trait PackageProvider {
     ) -> Result<BTreeMap<String, AvailableVersions>, FunctionError>;
 
     /// Returns the packages and versions that an upgrade of the system would install.
+    /// `dist_upgrade` selects apt's `dist-upgrade`, which may also add and remove packages.
     fn upgrades(
         &self,
         host: &Host,

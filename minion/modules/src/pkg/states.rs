@@ -82,7 +82,8 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     let is_refreshed = refresh_if_latest_requested(host, &requested, args)?;
     let mut plan = InstallPlan::plan(host, &requested, args)?;
 
-    // Find the packages whose hold status must change. Virtual packages cannot be held.
+    // Find the packages whose hold status must change, because `hold` asks for the opposite of
+    // their current status. Virtual packages cannot be held.
     let inventory = inventory(host)?;
     let hold = args.optional_flag("hold")?;
     let installed_packages = plan
@@ -105,13 +106,13 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     }
 
     // Describe the change, for the dry run and for the real run.
-    let held = hold == Some(true);
+    let should_hold = hold == Some(true);
     let comment = |verb: &str| {
         summarize_lists(&[
             (&format!("{verb} installed/updated"), join_packages(&plan.missing)),
             (&format!("{verb} reinstalled"), join_packages(&plan.to_reinstall)),
             (
-                &format!("{verb} {}", if held { "held" } else { "no longer held" }),
+                &format!("{verb} {}", if should_hold { "held" } else { "no longer held" }),
                 hold_changes.join(", "),
             ),
             ("were already installed", join_packages(&plan.present)),
@@ -119,7 +120,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     };
 
     let mut predicted: Map =
-        hold_changes.iter().map(|name| (name.clone(), hold_change(held))).collect();
+        hold_changes.iter().map(|name| (name.clone(), hold_change(should_hold))).collect();
     predicted.extend(predict_changes(host, &plan)?);
 
     let args = args.clone();
@@ -129,7 +130,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
         move |host| {
             let update_holds_if = |condition: bool| {
                 if condition && !hold_changes.is_empty() {
-                    provider(host)?.hold(host, &hold_changes, held)
+                    provider(host)?.hold(host, &hold_changes, should_hold)
                 } else {
                     Ok(())
                 }
@@ -141,9 +142,9 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
                 }
 
                 // Release holds before installing, but set new holds only afterwards.
-                update_holds_if(!held)?;
+                update_holds_if(!should_hold)?;
                 plan.execute(host, &args)?;
-                update_holds_if(held)
+                update_holds_if(should_hold)
             })?;
 
             if let (Some(true), Value::Object(changes)) = (report.result, &mut report.changes) {
@@ -168,6 +169,7 @@ fn latest(host: &Host, args: &Args) -> CheckResult {
         .collect();
     refresh_if_latest_requested(host, &requested, args)?;
 
+    // In the plan, `missing` holds the packages that are absent or outdated.
     let mut plan = InstallPlan::plan(host, &requested, args)?;
     if plan.missing.is_empty() {
         return CheckOutcome::in_sync(match &requested[..] {
@@ -219,7 +221,8 @@ fn removed(host: &Host, args: &Args, purge: bool) -> CheckResult {
 /// Checks the `pkg.uptodate` state. The change upgrades the whole system, or only `pkgs` if that is
 /// given.
 fn uptodate(host: &Host, args: &Args) -> CheckResult {
-    refresh_if(host, args, false)?;
+    let refresh_by_default = false;
+    refresh_if(host, args, refresh_by_default)?;
     let selected = args.items("pkgs")?;
     let inventory = inventory(host)?;
     let args = args.clone();
@@ -246,16 +249,19 @@ fn uptodate(host: &Host, args: &Args) -> CheckResult {
                 if selected.is_empty() {
                     provider.upgrade(host, &args)
                 } else {
-                    provider.install(host, &items, false, &args)
+                    let reinstall = false;
+                    provider.install(host, &items, reinstall, &args)
                 }
             })
         },
     )
 }
 
-/// Runs `work` and returns a state result with the packages that changed, even if `work` failed.
-/// `success_comment` is the comment if it succeeded. An error in the arguments is returned as an
-/// error.
+/// Runs `work`, which calls the package manager, and returns a state result that lists the packages
+/// that changed. If `work` succeeds, the result's comment is `success_comment`. If it fails, the
+/// result is marked as failed and has the reason as its comment.
+///
+/// Returns `Err` only if an argument is invalid or the package database cannot be read.
 fn transaction(
     host: &HostMut,
     success_comment: String,

@@ -58,8 +58,8 @@ impl VersionScheme {
                 }
                 _ => {
                     let letters = take_prefix(&mut text, |c| c.is_ascii_alphabetic());
-                    let is_candidate = self == Self::Pacman && separator.is_empty();
-                    if is_candidate {
+                    let is_pre_release = self == Self::Pacman && separator.is_empty();
+                    if is_pre_release {
                         Segment::Candidate(letters)
                     } else {
                         Segment::Letters(letters)
@@ -158,7 +158,8 @@ type OrderingTest = fn(Ordering) -> bool;
 pub(super) struct VersionConstraint {
     /// The constraint as it was written in the state.
     pub(super) written: String,
-    /// The conditions that must all hold, each an operator's test and the version to compare with.
+    /// The conditions that must all hold. Each is a function for the comparison operator (such as
+    /// `Ordering::is_ge` for `>=`) and the version to compare with.
     conditions: Vec<(OrderingTest, String)>,
     /// Whether to ignore epochs. If `None`, the epoch is compared only for a condition that has
     /// one.
@@ -171,10 +172,10 @@ impl VersionConstraint {
     /// Fails if a version is empty or has an invalid character.
     pub(super) fn parse(written: &str, ignore_epoch: Option<bool>) -> Result<Self, ArgumentError> {
         let condition = |text: &str| {
-            let found = OPERATORS
+            let with_operator = OPERATORS
                 .iter()
                 .find_map(|(operator, accepts)| Some((*accepts, text.strip_prefix(operator)?)));
-            let (accepts, version) = found.unwrap_or((Ordering::is_eq, text));
+            let (accepts, version) = with_operator.unwrap_or((Ordering::is_eq, text));
             Ok((accepts, checked_word("a version", version.trim(), ".+-_:~^*")?))
         };
 

@@ -4,8 +4,8 @@ use super::psql::{Clause, PgObject, alterations, clauses, identifier, literal, r
 use saltern_host::{Args, CheckOutcome, CheckResult, Host};
 use serde_json::json;
 
-/// The query for a database's owner, tablespace, encoding and locale. [`Object::find`] appends the
-/// comparison with the name.
+/// The query for a database's owner, tablespace, encoding and locale. It ends with the name column,
+/// and [`PgObject::find`] appends `= '<name>'`.
 const DATABASE_QUERY: &str = "SELECT pg_get_userbyid(datdba) AS owner, spcname AS tablespace, \
                      pg_encoding_to_char(encoding) AS encoding, datcollate AS lc_collate, \
                      datctype AS lc_ctype FROM pg_database JOIN pg_tablespace t ON t.oid = \
@@ -48,6 +48,7 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
         })?;
     }
 
+    // Each rule has the state argument, its SQL clause and the function that quotes its value.
     let (changes, sql) = alterations(
         &database,
         args,
@@ -73,6 +74,9 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
             let alter_each_object = format!(
                 "SELECT format('ALTER %s %s OWNER TO %I', kind, name, {owner}) FROM ({USER_OBJECTS_QUERY}) q"
             );
+
+            // The query builds one `ALTER … OWNER TO` statement for each object, and psql's
+            // `\gexec` runs them all.
             psql.with_database(&name).execute(
                 host,
                 &format!(

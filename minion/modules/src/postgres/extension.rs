@@ -3,8 +3,8 @@
 use super::psql::{Clause, PgObject, alterations, clauses, identifier, literal};
 use saltern_host::{Args, CheckResult, Host};
 
-/// The query for an extension's schema and version. [`Object::find`] appends the comparison with
-/// the name.
+/// The query for an extension's schema and version. It ends with the name column, and
+/// [`PgObject::find`] appends `= '<name>'`.
 const EXTENSION_QUERY: &str = "SELECT nspname AS schema, extversion AS ext_version FROM pg_extension \
                          JOIN pg_namespace n ON n.oid = extnamespace WHERE extname";
 

@@ -30,8 +30,10 @@ pub(super) struct Password<'a> {
 }
 
 impl<'a> Password<'a> {
-    /// Reads the password from the state argument named `argument`, and the hash method from
-    /// `encrypted`. Returns `None` if no password is given.
+    /// Reads the password of `role` from the state argument named `argument`, and the hash method
+    /// from the `encrypted` argument. Returns `None` if no password is given.
+    ///
+    /// Fails if the method is unknown or the password is not a single line.
     pub(super) fn read(
         args: &Args,
         argument: &str,

@@ -38,7 +38,8 @@ struct Privileges {
 }
 
 impl Privileges {
-    /// Parses and validates the state's arguments.
+    /// Parses and validates the state's arguments. `present` is true if the privileges are to be
+    /// granted, and false if they are to be revoked.
     fn read(host: &Host, args: &Args, present: bool) -> Result<Self, FunctionError> {
         let kind = args
             .choice("object_type", &OBJECT_TYPES)?
@@ -74,7 +75,7 @@ impl Privileges {
         let privileges =
             if self.names.is_empty() { "Membership".into() } else { self.names.join(", ") };
         let subject = format!("{privileges} of {} on the {} {}", self.role, self.kind, self.object);
-        let (verb, state) =
+        let (verb, change_label) =
             if self.present { ("granted", "Present") } else { ("revoked", "Absent") };
 
         let sql = self.pending_statements(host)?;
@@ -88,7 +89,7 @@ impl Privileges {
         CheckOutcome::known_change(
             &subject.clone(),
             verb,
-            json!({&self.role: state}),
+            json!({&self.role: change_label}),
             move |host| {
                 self.psql.execute(host, &format!("BEGIN; {sql} COMMIT;"))?;
 
@@ -108,6 +109,8 @@ impl Privileges {
     ///
     /// Fails if privileges are to be granted on an object that does not exist.
     fn pending_statements(&self, host: &Host) -> Result<String, FunctionError> {
+        // For the type `group`, the state manages membership of a role instead of privileges. Each
+        // row has an object's `name`, and says in `has` whether the role has the grant.
         let is_group = self.kind == "group";
         let rows = self
             .psql
@@ -185,6 +188,7 @@ impl Privileges {
         let schema = literal(&identifier(&self.schema));
         let all = self.selects_all_objects();
 
+        // Selects one object by name from a catalog whose columns begin with `prefix`.
         let named_in_catalog = |table, prefix, owner| {
             format!(
                 "SELECT quote_ident({prefix}name), {prefix}acl, {owner} FROM {table} WHERE {prefix}name = \
@@ -192,6 +196,7 @@ impl Privileges {
             )
         };
 
+        // Selects the schema's relations whose `relkind` is one of `kinds`.
         let relations = |kinds| {
             format!(
                 "SELECT oid::regclass::text, relacl, relowner FROM pg_class WHERE relnamespace = \
@@ -200,6 +205,7 @@ impl Privileges {
         };
 
         match self.kind {
+            // Ordinary and partitioned tables, views, materialized views and foreign tables.
             "table" => ('r', relations("'r', 'p', 'v', 'm', 'f'")),
             "sequence" => ('s', relations("'S'")),
             "schema" => ('n', named_in_catalog("pg_namespace", "nsp", "nspowner")),
@@ -208,6 +214,7 @@ impl Privileges {
             "language" => ('l', named_in_catalog("pg_language", "lan", "lanowner")),
             _ => {
                 // The remaining type is `function`. A name with parentheses selects one overload.
+                // Otherwise, `prokind <> 'p'` leaves out procedures.
                 let condition = if self.object.contains('(') {
                     format!("oid = to_regprocedure({schema} || '.' || {name})")
                 } else {

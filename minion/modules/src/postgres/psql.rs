@@ -79,7 +79,8 @@ impl Psql {
             .map_err(cannot("understand", "psql"))
     }
 
-    /// Runs `query` read-only and returns its last row, or `None` if there are no rows.
+    /// Runs `query` in a read-only transaction and returns its last row as a JSON object, or `None`
+    /// if there are no rows. Fails if `psql` fails.
     pub(super) fn row(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
         Ok(self.rows(host, query)?.pop())
     }
@@ -94,13 +95,16 @@ impl Psql {
 pub(super) struct PgObject {
     pub(super) psql: Psql,
     pub(super) name: String,
-    /// The object's kind as it is written in messages, such as `DatabaseLabel`. Its upper-case form is
+    /// The object's kind as it is written in messages, such as "Database". Its upper-case form is
     /// the SQL keyword.
     kind: &'static str,
 }
 
 impl PgObject {
-    /// Reads the object's name and the connection parameters from the state's arguments.
+    /// Reads the object's name and the connection parameters from the state's arguments. `kind` is
+    /// the object's kind as it is written in messages, such as "Database".
+    ///
+    /// Fails if the name is missing or a connection parameter is invalid.
     pub(super) fn new(host: &Host, args: &Args, kind: &'static str) -> Result<Self, FunctionError> {
         Ok(Self { name: required(args, "name")?, psql: Psql::new(host, args)?, kind })
     }
@@ -164,31 +168,35 @@ impl PgObject {
 /// SQL keywords that precede the value, and the function that quotes the value.
 pub(super) type Clause = (&'static str, &'static str, fn(&str) -> String);
 
-/// Builds the SQL clauses of `table` from the state's arguments, skipping arguments that are not
-/// given.
-pub(super) fn clauses(args: &Args, table: &[Clause]) -> Result<String, ArgumentError> {
+/// Builds SQL clauses such as ` OWNER "alice"` from the state's arguments. Each item of `rules`
+/// names an argument, its SQL keywords and the function that quotes its value. Arguments that are
+/// not given are skipped.
+///
+/// Fails if a value is not a single line.
+pub(super) fn clauses(args: &Args, rules: &[Clause]) -> Result<String, ArgumentError> {
     let clause = |(argument, keywords, quote): &Clause| {
         Ok(args
             .non_empty_line(argument)?
             .map(|value| format!(" {keywords} {}", quote(&value)))
             .unwrap_or_default())
     };
-    table.iter().map(clause).collect()
+    rules.iter().map(clause).collect()
 }
 
-/// Compares each argument in `table` with the column of the same name in the object's catalog
-/// `row`.
+/// Compares each state argument that `rules` names with the column of the same name in `row`, the
+/// object's row in the system catalog.
 ///
 /// Returns the state's `changes` mapping and the `ALTER` statements for the arguments that differ.
+/// Fails if a value is not a single line.
 pub(super) fn alterations(
     object: &PgObject,
     args: &Args,
     row: &Value,
-    table: &[Clause],
+    rules: &[Clause],
 ) -> Result<(Value, String), ArgumentError> {
     let mut changes = json!({});
     let mut sql = String::new();
-    for (argument, keywords, quote) in table {
+    for (argument, keywords, quote) in rules {
         if let Some(value) = args.non_empty_line(argument)?.filter(|value| row[argument] != *value)
         {
             sql += &object.statement("ALTER", &format!("{keywords} {}", quote(&value)));
@@ -209,9 +217,10 @@ pub(super) fn require_unchanged(
     normalize: fn(&str) -> String,
 ) -> Result<(), ArgumentError> {
     let current = python::text(&row[argument]);
-    match args.non_empty_line(argument)?.filter(|wanted| normalize(wanted) != normalize(&current)) {
-        Some(wanted) => Err(ArgumentError(format!(
-            "{argument} is {current}, and becomes {wanted} only by a dump and a restore"
+    match args.non_empty_line(argument)?.filter(|desired| normalize(desired) != normalize(&current))
+    {
+        Some(desired) => Err(ArgumentError(format!(
+            "{argument} is {current}, and becomes {desired} only by a dump and a restore"
         ))),
         None => Ok(()),
     }

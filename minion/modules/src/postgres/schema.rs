@@ -4,7 +4,8 @@ use super::psql::{PgObject, clauses, identifier, required};
 use saltern_host::{Args, CheckResult, FunctionError, Host};
 use serde_json::json;
 
-/// The query for a schema. [`Object::find`] appends the comparison with the name.
+/// The query for a schema. It ends with the name column, and [`PgObject::find`] appends
+/// `= '<name>'`.
 const SCHEMA_QUERY: &str = "SELECT nspname FROM pg_namespace WHERE nspname";
 
 /// Returns the schema that the state names, with a connection to the database `dbname`.

@@ -5,8 +5,8 @@ use saltern_host::validate::checked_word;
 use saltern_host::{Args, CheckResult, Host};
 use serde_json::json;
 
-/// The query for a tablespace's owner, directory and options. [`Object::find`] appends the
-/// comparison with the name.
+/// The query for a tablespace's owner, directory and options. It ends with the name column, and
+/// [`PgObject::find`] appends `= '<name>'`.
 const TABLESPACE_QUERY: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
                           pg_tablespace_location(oid) AS directory, \
                           spcoptions FROM pg_tablespace WHERE spcname";
@@ -17,13 +17,16 @@ const TABLESPACE_QUERY: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
 /// Fails if an existing tablespace is in another directory.
 pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let tablespace = PgObject::new(host, args, "Tablespace")?;
+
+    // Each rule has the state argument, its SQL clause and the function that quotes its value.
     let create = tablespace.statement(
         "CREATE",
         &clauses(args, &[("owner", "OWNER", identifier), ("directory", "LOCATION", literal)])?,
     );
     let row = tablespace.find(host, TABLESPACE_QUERY)?;
 
-    // Collect the options that do not have the desired value yet.
+    // Collect the options that do not have the desired value yet. The catalog column `spcoptions`
+    // lists them as `name=value`.
     let stored = row.as_ref().and_then(|row| row["spcoptions"].as_array());
     let mut options = Vec::new();
     for (name, value) in args.texts_by_name("options")? {

@@ -26,6 +26,9 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let role = PgObject::new(host, args, "User")?;
     let valid_until = args.non_empty_line("valid_until")?;
     let expiry = literal(valid_until.as_deref().unwrap_or("infinity"));
+
+    // Select the role's attributes, whether it already has the desired expiry, and its groups.
+    // `find` completes the query by comparing `rolname` with the role's name.
     let query = format!(
         "SELECT *, coalesce(rolvaliduntil, 'infinity') = {expiry}::timestamptz AS has_expiry, \
          ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS groups \
@@ -39,10 +42,11 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let mut changes = json!({});
     let mut options = String::new();
     for (argument, column, keyword) in ATTRIBUTES {
-        if let Some(wanted) = args.optional_flag(argument)?.filter(|wanted| row[column] != *wanted)
+        if let Some(desired) =
+            args.optional_flag(argument)?.filter(|desired| row[column] != *desired)
         {
-            options += &format!(" {}{keyword}", if wanted { "" } else { "NO" });
-            changes[argument] = wanted.into();
+            options += &format!(" {}{keyword}", if desired { "" } else { "NO" });
+            changes[argument] = desired.into();
         }
     }
 

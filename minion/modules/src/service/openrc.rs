@@ -53,6 +53,7 @@ impl Provider for OpenRc {
         Ok(selected)
     }
 
+    /// Performs `action` on the service `name`, with OpenRC's `rc-service` or `rc-update`.
     fn perform(
         &self,
         host: &HostMut,
@@ -68,7 +69,8 @@ impl Provider for OpenRc {
             .collect::<Result<_, _>>()?;
 
         let program = match action {
-            // OpenRC refuses to start a crashed service, so such a service is restarted instead.
+            // OpenRC refuses to start a crashed service, which `status` reports as `in_transition`.
+            // Such a service is restarted instead.
             Action::Start if !self.status(host, name, args)?.in_transition => service("start"),
             Action::Start | Action::Restart => service("restart"),
             Action::Stop => service("stop"),

@@ -77,9 +77,9 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
 
     // Work out what has to change. `new_enabled` is set only if the boot setting differs.
     let new_enabled = enable.filter(|enable| current.enabled == Some(!enable));
-    let masks = systemd::masks_to_remove(host, &name, args)?;
+    let masks_to_remove = systemd::masks_to_remove(host, &name, args)?;
     let must_start_or_stop = current.running != should_run || current.in_transition;
-    let (state, action) =
+    let (status_word, action) =
         if should_run { ("running", Action::Start) } else { ("dead", Action::Stop) };
 
     // Choose the comment for a dry run.
@@ -87,22 +87,24 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
         (true, _) => {
             format!("Service {name} is set to {}", if should_run { "start" } else { "be killed" })
         }
+
+        // `boot_action` returns an action and the word for its result: "enabled" or "disabled".
         (false, Some(enable)) => format!("Service {name} set to be {}", boot_action(enable).1),
-        (false, None) if masks.is_empty() => {
-            return CheckOutcome::in_sync(format!("The service {name} is already {state}"));
+        (false, None) if masks_to_remove.is_empty() => {
+            return CheckOutcome::in_sync(format!("The service {name} is already {status_word}"));
         }
         (false, None) => format!("Service {name} would be unmasked"),
     };
 
     // Choose the comment for a real run.
-    let state = if must_start_or_stop { state } else { "in the desired state" };
+    let status_word = if must_start_or_stop { status_word } else { "in the desired state" };
     let applied_comment = match (new_enabled, enable) {
         (Some(enable), _) => {
-            format!("Service {name} has been {}, and is {state}", boot_action(enable).1)
+            format!("Service {name} has been {}, and is {status_word}", boot_action(enable).1)
         }
         _ if !must_start_or_stop => format!("Service {name} was unmasked"),
         (None, Some(enable)) => {
-            format!("Service {name} is already {}, and is {state}", boot_action(enable).1)
+            format!("Service {name} is already {}, and is {status_word}", boot_action(enable).1)
         }
         (None, None) if should_run => format!("Started service {name}"),
         (None, None) => format!("Service {name} was killed"),
@@ -111,8 +113,11 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
     let changes = json!({&name: should_run || new_enabled.is_some()});
     let args = args.clone();
     CheckOutcome::needs_change(StateResult::new(predicted_comment, changes.clone()), move |host| {
-        for runtime in masks {
-            systemd::set_masked(host, &name, false, runtime)?;
+        // Remove the masks. `runtime` is true for the mask that lasts until the next boot, and
+        // false for the permanent one.
+        for runtime in masks_to_remove {
+            let masked = false;
+            systemd::set_masked(host, &name, masked, runtime)?;
         }
         if must_start_or_stop {
             perform_and_wait(host, &args, action)?;
@@ -142,7 +147,7 @@ fn restart_on_watch(host: &Host, args: &Args) -> CheckResult {
     let is_running = status(host, args)?.running;
     let reload = args.flag("reload", false)?;
     let force = args.flag("force", false)?;
-    let (action, done) = match (is_running, reload, force) {
+    let (action, past_participle) = match (is_running, reload, force) {
         (false, ..) => (Action::Start, "started"),
         (true, true, true) => (Action::ForceReload, "forcefully reloaded"),
         (true, true, false) => (Action::Reload, "reloaded"),
@@ -152,10 +157,10 @@ fn restart_on_watch(host: &Host, args: &Args) -> CheckResult {
     let changes = json!({name(args)?: true});
     let args = args.clone();
     CheckOutcome::needs_change(
-        StateResult::new(format!("Service is set to be {done}"), changes.clone()),
+        StateResult::new(format!("Service is set to be {past_participle}"), changes.clone()),
         move |host| {
             perform_and_wait(host, &args, action)?;
-            Ok(StateResult::new(format!("Service {done}"), changes))
+            Ok(StateResult::new(format!("Service {past_participle}"), changes))
         },
     )
 }
@@ -165,26 +170,26 @@ fn restart_on_watch(host: &Host, args: &Args) -> CheckResult {
 fn check_enabled(host: &Host, args: &Args, enable: bool) -> CheckResult {
     let name = name(args)?;
     let current = status(host, args)?;
-    let (action, state) = boot_action(enable);
+    let (action, status_word) = boot_action(enable);
     if !current.available {
-        return unavailable(host, &name, enable.then_some(state));
+        return unavailable(host, &name, enable.then_some(status_word));
     }
 
     // A service without a boot setting, such as a static unit, satisfies both states.
     if current.enabled != Some(!enable) {
         return CheckOutcome::in_sync(format!(
-            "Service {name} is already {state}, and is in the desired state"
+            "Service {name} is already {status_word}, and is in the desired state"
         ));
     }
 
     let changes = json!({&name: true});
     let args = args.clone();
     CheckOutcome::needs_change(
-        StateResult::new(format!("Service {name} set to be {state}"), changes.clone()),
+        StateResult::new(format!("Service {name} set to be {status_word}"), changes.clone()),
         move |host| {
             perform(host, &args, action)?;
             Ok(StateResult::new(
-                format!("Service {name} has been {state}, and is in the desired state"),
+                format!("Service {name} has been {status_word}, and is in the desired state"),
                 changes,
             ))
         },
@@ -197,17 +202,17 @@ fn check_masked(host: &Host, args: &Args, mask: bool) -> CheckResult {
     let name = name(args)?;
     let runtime = args.flag("runtime", false)?;
     let prefix = if runtime { "runtime " } else { "" };
-    let state = format!("{prefix}{}", if mask { "masked" } else { "unmasked" });
+    let status_word = format!("{prefix}{}", if mask { "masked" } else { "unmasked" });
     if systemd::is_masked(host, &name, runtime) == mask {
-        return CheckOutcome::in_sync(format!("Service {name} is already {state}"));
+        return CheckOutcome::in_sync(format!("Service {name} is already {status_word}"));
     }
 
     let changes = json!({format!("{prefix}masked"): {"old": !mask, "new": mask}});
     CheckOutcome::needs_change(
-        StateResult::new(format!("Service {name} would be {state}"), changes.clone()),
+        StateResult::new(format!("Service {name} would be {status_word}"), changes.clone()),
         move |host| {
             systemd::set_masked(host, &name, mask, runtime)?;
-            Ok(StateResult::new(format!("Service {name} was {state}"), changes))
+            Ok(StateResult::new(format!("Service {name} was {status_word}"), changes))
         },
     )
 }

@@ -23,6 +23,7 @@ const UNIT_TYPES: [&str; 11] = [
 pub(super) struct Systemd;
 
 impl Provider for Systemd {
+    /// Asks systemd whether the service `name` exists, is running and starts at boot.
     fn status(&self, host: &Host, name: &str, _: &Args) -> Result<Status, FunctionError> {
         let properties = show(host, name, Some("LoadState,ActiveState,UnitFileState"))?;
         let property = |name: &str| properties.get(name).map_or("", String::as_str);
@@ -48,6 +49,7 @@ impl Provider for Systemd {
             in_transition: matches!(property("ActiveState"), "activating" | "deactivating"),
             enabled: match file_state {
                 "enabled" => Some(true),
+                // Units of these kinds can be neither enabled nor disabled.
                 "static" | "indirect" | "generated" | "transient" => None,
                 _ => Some(false),
             },
@@ -67,6 +69,8 @@ impl Provider for Systemd {
         Ok(units.map(|unit| unit.trim_end_matches(".service").into()).collect())
     }
 
+    /// Performs `action` on the service `name` with `systemctl`, after unmasking it if `args` ask
+    /// for that.
     fn perform(
         &self,
         host: &HostMut,
@@ -74,11 +78,15 @@ impl Provider for Systemd {
         action: Action,
         args: &Args,
     ) -> Result<(), FunctionError> {
+        // `runtime` is true for the mask that lasts until the next boot, and false for the
+        // permanent one.
         for runtime in masks_to_remove(host, name, args)? {
-            set_masked(host, name, false, runtime)?;
+            let masked = false;
+            set_masked(host, name, masked, runtime)?;
         }
 
-        // Reload the unit files if they have changed, or if systemd has not seen this unit yet.
+        // Reload the unit files if they have changed (`NeedDaemonReload=yes`), or if systemd has
+        // not seen this unit yet (`LoadState=not-found`).
         let properties = show(host, name, Some("Id,LoadState,NeedDaemonReload"))?;
         if properties.values().any(|value| value == "yes" || value == "not-found") {
             reload_units(host)?;
@@ -126,7 +134,7 @@ pub(super) fn show(
         .collect())
 }
 
-/// Makes systemd read all unit files again.
+/// Makes systemd read all unit files again. Fails if `systemctl daemon-reload` fails.
 pub(super) fn reload_units(host: &HostMut) -> Result<(), FunctionError> {
     host.run(&host.tool("systemctl daemon-reload"))?.checked().map(drop)
 }
@@ -139,7 +147,8 @@ pub(super) fn is_masked(host: &Host, name: &str, runtime: bool) -> bool {
     host.link(link).is_some_and(|target| target == Path::new("/dev/null"))
 }
 
-/// Masks or unmasks the unit. `runtime` selects the mask that lasts until the next boot.
+/// Masks the unit `name`, or unmasks it if `masked` is false. `runtime` selects the mask that lasts
+/// until the next boot instead of the permanent one. Fails if `systemctl` fails.
 pub(super) fn set_masked(
     host: &HostMut,
     name: &str,
@@ -153,7 +162,10 @@ pub(super) fn set_masked(
 }
 
 /// Returns the unit's existing masks that the arguments `unmask` and `unmask_runtime` ask to
-/// remove. In the result, `true` means the runtime mask and `false` for the permanent mask.
+/// remove. In the result, `true` stands for the mask that lasts until the next boot, and `false`
+/// for the permanent mask.
+///
+/// Fails if either argument is not a boolean.
 pub(super) fn masks_to_remove(
     host: &Host,
     name: &str,

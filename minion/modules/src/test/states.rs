@@ -38,9 +38,9 @@ pub(crate) const STATES: &[StateFunction] = &[
         )
     }),
     state("test.fail_without_changes", "Fails.", |_, args| {
-        let foretold =
+        let predicted =
             StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
-        pretend(foretold, StateResult::unchanged(comment(args, "Failure!")).failed())
+        pretend(predicted, StateResult::unchanged(comment(args, "Failure!")).failed())
     }),
     state("test.nop", "Does nothing.", |_, _| CheckOutcome::in_sync("Success!")),
     StateFunction {
@@ -64,7 +64,8 @@ pub(crate) const STATES: &[StateFunction] = &[
     }),
 ];
 
-/// Defines a test state that accepts any keyword argument and uses the common `watch` handler.
+/// Defines a `test.*` state that accepts any keyword argument. When a state that it watches has
+/// changed, it only reports which ones.
 const fn state(name: &'static str, doc: &'static str, check: CheckFn) -> StateFunction {
     StateFunction {
         name,

@@ -94,6 +94,7 @@ fn fuzz_settings() {
         echo ada:x:$(id -u):$(id -g)::/:/bin/sh > etc/passwd",
     );
 
+    // Map each file to the states that edit it, with their arguments.
     let repository = json!({"pkgrepo.absent": {"name": "deb http://example.org/a stable main"}});
     let files = json!({
         "/etc/hosts": {
@@ -115,7 +116,8 @@ fn fuzz_settings() {
         let Some((file, states, content)) = select_by_first_line(&files, bytes) else {
             return false;
         };
-        let succeeded = apply_edits(&host, file, content, 1, states);
+        let runs = 1;
+        let succeeded = apply_edits(&host, file, content, runs, states);
         host.host.remove(file).expect("removed");
         succeeded
     });
@@ -134,8 +136,8 @@ fn select_by_first_line<'a>(
     })
 }
 
-/// Creates a sandbox in which tools such as `psql` are stubs. Each call of a stub prints the next
-/// numbered file in `/answers`.
+/// Creates a sandbox in which tools such as `psql` are stubs. The first call of any stub prints the
+/// file `/answers/0`, the second `/answers/1`, and so on.
 fn host_with_stub_tools() -> Sandbox {
     host(
         "Debian",
@@ -145,11 +147,11 @@ fn host_with_stub_tools() -> Sandbox {
     )
 }
 
-/// Dry-runs `state` while the stub tools print `outputs`, one per call. Lines of `--` separate the
-/// outputs.
+/// Dry-runs the state function `state` in `sandbox`, whose tools (such as `psql`) are stubs. The
+/// stubs print the parts of `outputs`, one part per call. Lines of `--` separate the parts.
 ///
-/// Returns whether the state could parse them, meaning that it neither failed nor left its result
-/// pending.
+/// Returns whether the state could parse them, meaning that it neither failed nor reported a
+/// missing prerequisite.
 fn check_with_outputs(sandbox: &Sandbox, state: &str, arguments: &Value, outputs: &[u8]) -> bool {
     let host = HostMut::new(context(), sandbox.real_path(""), Rc::new(NoTree));
     host.remove("/answers").and_then(|()| host.create_dirs("/answers")).expect("emptied");
@@ -178,6 +180,8 @@ fn tool_output_target(states: Value) -> impl FnMut(&[u8]) -> bool {
     }
 }
 
+/// Fuzzes the parsers for the output of external tools. The first line of an input names one of
+/// these states, and the rest is the output of the tools that the state calls.
 #[test]
 fn fuzz_answers_of_databases_and_programs() {
     let target = tool_output_target(json!({
@@ -243,6 +247,8 @@ fn fuzz_answers_of_docker() {
 #[test]
 fn fuzz_arguments() {
     let host = host_with_stub_tools();
+
+    // Map each state function to the output that the stub tools print for it.
     let states = json!({
         "docker_container.running": "404\n--\n404",
         "docker_network.present": "404",
@@ -250,12 +256,17 @@ fn fuzz_arguments() {
         "mysql_grants.absent": "",
     });
     fuzz!("arguments", |bytes: &[u8]| {
-        let Some((state, answers, arguments)) = select_by_first_line(&states, bytes) else {
+        let Some((state, tool_outputs, arguments)) = select_by_first_line(&states, bytes) else {
             return false;
         };
         let Ok(arguments @ Value::Object(_)) = serde_json::from_slice(arguments) else {
             return false;
         };
-        check_with_outputs(&host, state, &arguments, answers.as_str().expect("a text").as_bytes())
+        check_with_outputs(
+            &host,
+            state,
+            &arguments,
+            tool_outputs.as_str().expect("a text").as_bytes(),
+        )
     });
 }

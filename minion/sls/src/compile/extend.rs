@@ -77,6 +77,9 @@ impl High {
         extensions: &mut Extensions,
     ) -> Result<(), Error> {
         let body = &self.declarations[id].bodies[module];
+
+        // Records that the state of `module` under the ID or name `target` gets the additional
+        // arguments `items`.
         let mut add_extension = |target: &str, module: &str, items: Vec<Value>| {
             let extension = extensions.entry(target.into()).or_default();
             extension.location = body.location.clone();
@@ -105,9 +108,9 @@ impl High {
                 // `use` copies the other state's arguments to this state, and `use_in` copies them
                 // in the opposite direction.
                 for other in self.resolve_references(&list, &body.location)? {
-                    let found = self.find_declarations(&other.module, &other.target);
+                    let indices = self.find_declarations(&other.module, &other.target);
                     for (other_id, declaration) in
-                        found.into_iter().filter_map(|index| self.declarations.get_index(index))
+                        indices.into_iter().filter_map(|index| self.declarations.get_index(index))
                     {
                         let other_body = &declaration.bodies[&other.module];
                         match name.as_str() {
@@ -192,12 +195,17 @@ impl High {
                 "sls" => {
                     accumulated = select(&|_, declaration, _| declaration.sls == reference.target)
                 }
+
+                // The item names no module. A state with that ID takes precedence over one with
+                // that name.
                 "id" => {
                     let by_name =
                         select(&|_, _, body| body.argument("name").as_ref() == Some(&item));
                     let by_id = select(&|id, _, _| id == reference.target);
-                    let Some(found) = by_id.into_iter().chain(by_name).next() else { continue };
-                    accumulated.push(found);
+                    let Some(first_match) = by_id.into_iter().chain(by_name).next() else {
+                        continue;
+                    };
+                    accumulated.push(first_match);
                 }
                 _ => accumulated.push(reference),
             }

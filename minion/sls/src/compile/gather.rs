@@ -18,11 +18,11 @@ impl High {
     /// Fails with all errors found if a file is missing or does not render, or if a declaration is
     /// malformed or repeats an ID.
     pub fn gather(renderer: &Renderer, selections: &[SlsSelection]) -> Result<Self, Vec<Error>> {
-        let mut reader = HighCollector::new(renderer);
+        let mut collector = HighCollector::new(renderer);
         for selection in selections {
-            reader.include(selection, &[]);
+            collector.include(selection, &[]);
         }
-        reader.finish()
+        collector.finish()
     }
 
     /// Returns the declarations of an already rendered `document` that is not a file of the tree,
@@ -35,26 +35,26 @@ impl High {
         environment: &str,
         document: &Document,
     ) -> Result<Self, Vec<Error>> {
-        let mut reader = HighCollector::new(renderer);
-        let result = reader.add_document(
+        let mut collector = HighCollector::new(renderer);
+        let result = collector.add_document(
             document,
             &Declaration { environment: environment.into(), ..Declaration::default() },
         );
-        reader.errors.extend(result.err());
-        reader.finish()
+        collector.errors.extend(result.err());
+        collector.finish()
     }
 
-    /// Returns the environment and name of every SLS that [`High::gather`] would visit, including
-    /// files without states. Also returns the errors that `gather` would report.
+    /// Returns the environment and name of every SLS that `selections` names or that these include,
+    /// even files without states. Also returns the errors from rendering and parsing them.
     pub fn reachable_sls(
         renderer: &Renderer,
         selections: &[SlsSelection],
     ) -> (BTreeSet<(String, String)>, Vec<Error>) {
-        let mut reader = HighCollector::new(renderer);
+        let mut collector = HighCollector::new(renderer);
         for selection in selections {
-            reader.include(selection, &[]);
+            collector.include(selection, &[]);
         }
-        (reader.seen.into_iter().collect(), reader.errors)
+        (collector.seen.into_iter().collect(), collector.errors)
     }
 }
 
@@ -102,7 +102,7 @@ impl<'a> HighCollector<'a> {
     ///
     /// `included_from` lists the SLS files whose includes led here, the nearest first.
     fn include(&mut self, selection: &SlsSelection, included_from: &[String]) {
-        let SlsSelection { environment, location: location, .. } = selection;
+        let SlsSelection { environment, location, .. } = selection;
         let names = match self.renderer.expand(environment, &selection.sls, location) {
             Ok(names) => names,
             Err(error) => {
@@ -116,6 +116,8 @@ impl<'a> HighCollector<'a> {
                 continue;
             }
 
+            // Render the SLS without extra template variables, and collect its states. `None` means
+            // that the file does not exist.
             let result = self.renderer.render_sls(environment, &sls, &Value::UNDEFINED).and_then(
                 |document| {
                     let document =

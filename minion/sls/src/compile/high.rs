@@ -16,7 +16,8 @@ pub struct High {
     pub(super) extensions: Vec<(String, Declaration)>,
     /// The items of all `exclude` lists.
     pub(super) exclusions: Vec<Value>,
-    /// The declared state modules that, according to the host, may react to `watch`.
+    /// The state modules used in this run that may react to `watch`, as reported by the program
+    /// that embeds the state engine.
     pub(super) watch_modules: Vec<String>,
 }
 
@@ -91,7 +92,10 @@ impl High {
     /// the structure of each state.
     fn resolve(&mut self) -> Result<(), Vec<Error>> {
         let extensions = std::mem::take(&mut self.extensions);
-        collect_errors(extensions.iter().map(|(id, extension)| self.extend(id, extension, false)))?;
+        let same_module = false;
+        collect_errors(
+            extensions.iter().map(|(id, extension)| self.extend(id, extension, same_module)),
+        )?;
 
         // Check the structure only now, because an extension may have supplied the function.
         collect_errors(
@@ -100,8 +104,12 @@ impl High {
             }),
         )?;
 
+        // Apply the `_in` requisites and `use`, which must name a state of the right module.
         let implied = self.implied_extensions()?;
-        collect_errors(implied.iter().map(|(id, extension)| self.extend(id, extension, true)))?;
+        let same_module = true;
+        collect_errors(
+            implied.iter().map(|(id, extension)| self.extend(id, extension, same_module)),
+        )?;
 
         // Remove the excluded declarations.
         let mut declarations = std::mem::take(&mut self.declarations);

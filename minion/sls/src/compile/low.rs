@@ -96,29 +96,31 @@ impl State {
         // Build the part of the low chunk that all the states share.
         let head =
             [("state", module.into()), ("name", id.into())].into_iter().chain(declaration.origin());
-        let mut shared: IndexMap<String, Value> =
+        let mut common_chunk: IndexMap<String, Value> =
             head.chain([("__id__", id.into())]).map(|(key, value)| (key.into(), value)).collect();
         let mut names = Vec::new();
         for (key, value) in body.arguments() {
             match key.as_str() {
                 "names" => names.extend(items(&value)),
+                // Ignore an argument named `state`, because that key holds the module.
                 "state" => {}
                 // A `name` that is not a string falls back to the ID.
                 "name" if value.as_str().is_none() => {
-                    shared.insert(key, id.into());
+                    common_chunk.insert(key, id.into());
                 }
                 _ => {
-                    shared.insert(key, value);
+                    common_chunk.insert(key, value);
                 }
             }
         }
 
         // An entry of `names` is a name, or a map from a name to arguments for that state alone.
+        // `name_order` is the entry's position, counted from 1, or 0 if there is no `names`.
         let function = body.items.iter().find_map(Value::as_str).unwrap_or_default();
         let make_state = |(entry, name_order): (&Value, u32)| {
             let (name, own_arguments) =
                 pairs(entry).into_iter().next().unwrap_or((entry.clone(), Value::UNDEFINED));
-            let mut chunk = shared.clone();
+            let mut chunk = common_chunk.clone();
             chunk.insert("name".into(), name);
             chunk.extend(
                 items(&own_arguments)
@@ -145,7 +147,7 @@ impl State {
         };
 
         if names.is_empty() {
-            return vec![make_state((&shared["name"], 0))];
+            return vec![make_state((&common_chunk["name"], 0))];
         }
 
         let distinct =

@@ -47,8 +47,8 @@ impl Step {
 }
 
 impl Low {
-    /// Resolves the requisites of `states` and sorts them into a run. Of several states with the
-    /// same result key, only the last is kept.
+    /// Resolves the requisites of `states` and sorts them into execution order. Of several states
+    /// with the same module, ID, name and function, only the last is kept.
     ///
     /// Fails if a requisite is malformed or refers to no state, or if the requisites form a cycle.
     pub(super) fn order(states: impl Iterator<Item = State>) -> Result<Self, Vec<Error>> {
@@ -108,6 +108,8 @@ impl RequisiteGraph {
                 graph.index.entry((module.into(), target)).or_default().push(position);
             }
 
+            // Add the step for the state's real run. A step's key is the state's index and whether
+            // the step is a dry run. Dry-run steps are added later, for `prereq`.
             graph.steps.insert(
                 (position, false),
                 Step { state: position, is_dry_run: false, dependencies: BTreeSet::new() },
@@ -138,17 +140,19 @@ impl RequisiteGraph {
                 continue;
             };
 
-            let found: Vec<&usize> = if is_glob(&target) {
+            // The index maps a module and a target, such as an ID or a name, to the states that
+            // match them.
+            let matching: Vec<&usize> = if is_glob(&target) {
                 self.index
                     .iter()
                     .filter(|(key, _)| key.0 == module && fnmatch(&target, &key.1))
-                    .flat_map(|(_, found)| found)
+                    .flat_map(|(_, matching)| matching)
                     .collect()
             } else {
                 self.index.get(&(module.clone(), target.clone())).into_iter().flatten().collect()
             };
 
-            if found.is_empty() && !(module == "sls" && is_glob(&target)) {
+            if matching.is_empty() && !(module == "sls" && is_glob(&target)) {
                 let id = &state.id;
                 return Err(state.location.error(format!(
                     "Referenced state does not exist for requisite [{name}: ({module}: \
@@ -156,7 +160,7 @@ impl RequisiteGraph {
                 )));
             }
 
-            targets.extend(found);
+            targets.extend(matching);
         }
 
         Ok(targets)
@@ -238,9 +242,12 @@ impl RequisiteGraph {
     /// step's sort key.
     ///
     /// Steps are sorted by the earliest order among the state and its dependents, then by the
-    /// state's own order, then by its module, name and function, and last by its result key.
+    /// state's own order, then by its module, name and function, and last by its tag
+    /// (`module_|-id_|-name_|-function`).
     fn rank(&mut self, key: StepKey) -> ([i64; 2], String, String) {
-        // The position in `names` is added as a fraction, and is reset so that it counts once.
+        // `key.0` is the index of the step's state. The state's position in `names` is added as a
+        // fraction, and is reset so that it counts once. A negative order counts from the end of
+        // the run.
         let declared = self.declared_order(key.0);
         let name_order = std::mem::take(&mut self.states[key.0].name_order);
         let mut order = declared + f64::from(name_order) / 10_000.0;
@@ -248,14 +255,15 @@ impl RequisiteGraph {
             order += self.default_order + LAST_ORDER_OFFSET;
         }
 
-        // Move up to the earliest dependent. As in Salt, a dependent is ignored if its requisite
-        // weighs less than that of a dependent before it.
+        // Move up to the earliest dependent. As in Salt, a dependent is ignored if its kind of
+        // requisite has a lower priority than that of a dependent before it. `Onfail` has the
+        // lowest.
         let mut earliest = order;
-        let mut weight = Requisite::Onfail;
+        let mut highest_priority = Requisite::Onfail;
         for (requisite, (dependent, _)) in self.dependents.get(&key).into_iter().flatten() {
-            if *requisite >= weight {
+            if *requisite >= highest_priority {
                 earliest = earliest.min(self.declared_order(*dependent));
-                weight = *requisite;
+                highest_priority = *requisite;
             }
         }
 

@@ -5,8 +5,8 @@ use crate::error::{Error, SourceLocation};
 
 /// The kind of requisite by which one state depends on another.
 ///
-/// The variants are in ascending order of Salt's weights. The weight decides which dependents can
-/// move a state earlier in the run.
+/// The variants are in ascending order of the priority (weight) that Salt gives them. The priority
+/// decides which dependents can move a state earlier in the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Requisite {
     Onfail,

@@ -30,8 +30,7 @@ pub struct YamlStyle {
     /// Whether lists and maps are written in flow style, with brackets. `None` uses flow style only
     /// for those that contain nothing but scalars.
     pub flow_style: Option<bool>,
-    /// Whether map keys are sorted. Maps from pillar or SLS data can be exempted, as the next field
-    /// describes.
+    /// Whether map keys are sorted. `keeps_order` can exempt maps from pillar or SLS data.
     pub sort_keys: bool,
     /// Whether maps that are marked as ordered (pillar and SLS data) keep their order even if
     /// `sort_keys` is set. This is true for Salt's filters, and false for its serializer.
@@ -155,7 +154,8 @@ pub fn dump(value: &Value, style: YamlStyle) -> Result<String, Error> {
         replaced: Vec::new(),
     };
 
-    // Find the lists and maps that occur more than once, because they need anchors.
+    // Find the lists and maps that occur more than once, because they need anchors. The entry of a
+    // value that occurs only once is `None`.
     writer.find_repeated(value);
     writer.repeated.retain(|_, anchor| anchor.is_some());
 
@@ -165,12 +165,15 @@ pub fn dump(value: &Value, style: YamlStyle) -> Result<String, Error> {
     writer.emitter.set_indent(style.indent);
     writer.emitter.set_width(style.width);
     writer.emit(Event::stream_start(Encoding::Utf8))?;
-    writer.emit(Event::document_start(None, &[], !style.explicit_start))?;
+    let implicit_start = !style.explicit_start;
+    writer.emit(Event::document_start(None, &[], implicit_start))?;
     writer.write_node(value)?;
-    writer.emit(Event::document_end(true))?;
+    let implicit_end = true;
+    writer.emit(Event::document_end(implicit_end))?;
     writer.emit(Event::stream_end())?;
 
-    // Replace each placeholder with the escape that libyaml writes for the original character.
+    // The emitter was given a placeholder for each character above U+FFFF. Replace the
+    // placeholder's escaped form with the escape that libyaml writes for the original character.
     let replaced = std::mem::take(&mut writer.replaced);
     drop(writer);
     let mut text = String::from_utf8(out).map_err(|cause| template_error(cause.to_string()))?;
@@ -225,7 +228,7 @@ impl YamlWriter<'_> {
     /// represent.
     fn write_node(&mut self, value: &Value) -> Result<(), Error> {
         // A repeated list or map gets an anchor the first time, and is written as an alias after
-        // that.
+        // that. Its entry in `repeated` is an empty string until it has an anchor.
         let mut anchor = None;
         if let Some(assigned_anchor) =
             identity(value).and_then(|identity| self.repeated.get_mut(&identity))
@@ -241,6 +244,9 @@ impl YamlWriter<'_> {
         }
 
         let anchor = anchor.as_deref();
+
+        // Type tags such as `!!map` are left out, because a reader can infer them.
+        let implicit_tag = true;
         match value.kind() {
             ValueKind::Map => {
                 let is_ordered = value.downcast_object_ref::<Map>().is_some_and(Map::is_ordered);
@@ -255,7 +261,7 @@ impl YamlWriter<'_> {
                 let is_flow =
                     self.uses_flow_style(entries.iter().flat_map(|(key, value)| [key, value]));
                 let style = if is_flow { MappingStyle::Flow } else { MappingStyle::Block };
-                self.emit(Event::mapping_start(anchor, None, true, style))?;
+                self.emit(Event::mapping_start(anchor, None, implicit_tag, style))?;
                 for (key, value) in &entries {
                     self.write_node(key)?;
                     self.write_node(value)?;
@@ -270,7 +276,7 @@ impl YamlWriter<'_> {
                 } else {
                     SequenceStyle::Block
                 };
-                self.emit(Event::sequence_start(anchor, None, true, style))?;
+                self.emit(Event::sequence_start(anchor, None, implicit_tag, style))?;
                 for item in &items {
                     self.write_node(item)?;
                 }
@@ -294,7 +300,7 @@ impl YamlWriter<'_> {
                     Some("tag:yaml.org,2002:str"),
                     &text,
                     plain,
-                    true,
+                    implicit_tag,
                     ScalarStyle::Any,
                 ))
             }

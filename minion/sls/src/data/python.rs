@@ -55,14 +55,14 @@ fn format_repr(value: &Value, for_yaml: bool) -> String {
         }
         ValueKind::Map if value.is_kwargs() || value.downcast_object_ref::<Map>().is_some() => {
             let format_entry = |(key, value): (Value, Value)| {
-                let needs_json_quotes =
+                let text_to_json_quote =
                     value.as_str().filter(|text| for_yaml && text.contains(['\n', '\r', '\t']));
                 format!(
                     "{}: {}",
                     repr(&key),
-                    needs_json_quotes.map_or_else(
+                    text_to_json_quote.map_or_else(
                         || format_repr(&value, for_yaml),
-                        |text| json_string(text, false)
+                        |text| json_string(text, /* ascii */ false)
                     )
                 )
             };
@@ -76,6 +76,7 @@ fn format_repr(value: &Value, for_yaml: bool) -> String {
             many => format!("({})", many.join(", ")),
         },
         // minijinja represents the sum of two lists as an iterable, which must print as a list too.
+        // A list that stands for a Python dict view prints as `dict_keys([…])` or similar.
         ValueKind::Seq | ValueKind::Iterable => {
             match value.downcast_object_ref::<List>().and_then(|list| list.view) {
                 Some(view) => format!("{view}([{}])", formatted_items().join(", ")),

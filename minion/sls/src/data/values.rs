@@ -37,8 +37,8 @@ pub struct List {
 }
 
 impl Map {
-    /// Creates a map and wraps it in a template value. Set `ordered` for data from the YAML
-    /// renderer, which means pillar and SLS data.
+    /// Creates a map and wraps it in a template value. Set `ordered` for pillar and SLS data, so
+    /// that the `yaml` filter keeps the order of its keys instead of sorting them.
     pub fn value(entries: IndexMap<Value, Value>, ordered: bool) -> Value {
         Value::from_object(Self { entries: RwLock::new(entries), ordered })
     }
@@ -249,6 +249,9 @@ impl Object for Map {
     }
 
     /// Implements the methods of Python's `dict`.
+    ///
+    /// A method that adds values first checks that the map would not contain itself. `to_mutable`
+    /// converts lists and maps into types that a template can change in place.
     fn call_method(
         self: &Arc<Self>,
         _: &mut State<'_, '_>,
@@ -470,6 +473,7 @@ pub(crate) fn sort(
 /// Compares two values as Python's `<` does. Fails unless both are numbers, both strings, both
 /// tuples or both lists.
 fn compare(a: &Value, b: &Value) -> Result<Ordering, Error> {
+    // Only values of the same class are comparable: numbers, strings, tuples and lists.
     let class = |value: &Value| match value.kind() {
         ValueKind::Bool | ValueKind::Number => 0,
         ValueKind::String => 1,

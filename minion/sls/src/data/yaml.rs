@@ -54,10 +54,12 @@ pub fn load(text: &str, ordered: bool) -> Result<Value, YamlError> {
     load_with_lines(text, ordered).map(|(data, _)| data)
 }
 
-/// Parses a YAML document like [`load`], and also returns the line numbers of the keys of its first
-/// two levels.
+/// Parses a YAML document by Salt's rules, and also returns the line numbers of the keys of its
+/// first two levels. If `ordered` is set, the `yaml` filter does not sort the keys of its maps.
 pub(crate) fn load_with_lines(text: &str, ordered: bool) -> Result<(Value, KeyLines), YamlError> {
-    parse_document(text, ordered, false, 2)
+    let octal = false;
+    let levels = 2;
+    parse_document(text, ordered, octal, levels)
 }
 
 /// Returns the line numbers of the keys at every level of a YAML document. The result is empty if
@@ -74,7 +76,8 @@ pub(crate) fn deserialize(text: &str) -> Result<Value, YamlError> {
 /// Parses one YAML document, and returns its data and the line numbers of the keys in its first
 /// `levels` levels.
 ///
-/// `ordered` marks the maps as ordered, and `octal` makes a leading zero mean octal.
+/// If `ordered` is set, the `yaml` filter does not sort the keys of its maps. `octal` makes a
+/// leading zero mean octal.
 fn parse_document(
     text: &str,
     ordered: bool,
@@ -211,7 +214,7 @@ impl<'a> YamlLoader<'a> {
                     "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes",
                 ));
             }
-            // `integer` reads a leading zero as octal only after a sign, so add a sign.
+            // `parse_integer` reads a leading zero as octal only after a sign, so add a sign.
             Event::Scalar(text, ScalarStyle::Plain, anchor, None)
                 if self.octal && text.starts_with('0') =>
             {
@@ -237,6 +240,8 @@ impl<'a> YamlLoader<'a> {
                 loop {
                     match self.next_event()? {
                         (Event::SequenceEnd, _) => break,
+                        // The item's index serves as its key in the path that locates it. `event.1`
+                        // is its span.
                         event => items.push(self.read_child(items.len().into(), event.1, event)?),
                     }
                 }
@@ -451,6 +456,7 @@ fn parse_integer(text: &str) -> Option<Value> {
         _ => return None,
     };
 
+    // Use a 128-bit value only if the number does not fit into 64 bits.
     let value = sign * value;
     Some(i64::try_from(value).map_or_else(|_| Value::from(value), Value::from))
 }
@@ -505,6 +511,8 @@ fn parse_float(text: &str) -> Option<f64> {
         return None;
     }
 
+    // Pad both sides of the dot with a zero, so that neither is empty, and let Rust parse the
+    // result.
     format!("0{integer_part}.{fraction}0e{}", exponent.unwrap_or("+0"))
         .replace('_', "")
         .parse::<f64>()

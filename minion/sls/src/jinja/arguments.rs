@@ -44,38 +44,42 @@ impl Arguments {
         self.positional.get(position).or_else(named).cloned()
     }
 
-    /// Returns the argument only if it is truthy. Most of Salt's functions treat an empty argument
-    /// as absent.
+    /// Returns the call argument at `position` or with the keyword `name`, but only if it is
+    /// truthy. Most of Salt's functions treat an empty argument as absent.
     pub(super) fn truthy(&self, position: usize, name: &str) -> Option<Value> {
         self.get(position, name).filter(Value::is_true)
     }
 
-    /// Returns the argument, and fails if it is missing or undefined.
+    /// Returns the call argument at `position` or with the keyword `name`. Fails if it is missing
+    /// or undefined.
     pub(super) fn required(&self, position: usize, name: &str) -> Result<Value, Error> {
         let value = self.get(position, name).filter(|value| !value.is_undefined());
         value
             .ok_or_else(|| template_error(format!("the argument '{name}' is missing or undefined")))
     }
 
-    /// Returns the argument as a string, and fails if it is missing or undefined.
+    /// Returns the call argument at `position` or with the keyword `name`, as a string. Fails if it
+    /// is missing or undefined.
     pub(super) fn text(&self, position: usize, name: &str) -> Result<String, Error> {
         self.required(position, name).map(|value| python_str(&value))
     }
 
-    /// Returns the argument as a string, or `default` if it is missing or none.
+    /// Returns the call argument at `position` or with the keyword `name`, as a string. Returns
+    /// `default` if it is missing or none.
     pub(super) fn text_or(&self, position: usize, name: &str, default: &str) -> String {
         self.get(position, name)
             .filter(|value| !value.is_none())
             .map_or_else(|| default.into(), |value| python_str(&value))
     }
 
-    /// Returns whether the argument is truthy, or `default` if it is missing.
+    /// Returns whether the call argument at `position` or with the keyword `name` is truthy, or
+    /// `default` if it is missing.
     pub(super) fn flag(&self, position: usize, name: &str, default: bool) -> bool {
         self.get(position, name).map_or(default, |value| value.is_true())
     }
 
-    /// Returns the argument as a number, or `default` if it is missing or not a non-negative
-    /// integer.
+    /// Returns the call argument at `position` or with the keyword `name`, as a number. Returns
+    /// `default` if it is missing or not a non-negative integer.
     pub(super) fn number(&self, position: usize, name: &str, default: usize) -> usize {
         self.get(position, name).and_then(|value| value.as_usize()).unwrap_or(default)
     }

@@ -35,7 +35,7 @@ impl Document {
         RenderedText::new("", String::new(), Vec::new()).into_document(data, KeyLines::new())
     }
 
-    /// Creates a document from data that a renderer of the host produced from `source`.
+    /// Creates a document from data that a renderer of stock Salt produced from `source`.
     ///
     /// Such a renderer gives no line numbers, so each state ID is located at the first source line
     /// that contains it as a key or in quotes.

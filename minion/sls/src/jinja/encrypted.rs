@@ -13,7 +13,7 @@ pub(crate) const PGP_BEGIN: &str = "-----BEGIN PGP MESSAGE-----";
 /// The last line of an ASCII-armoured PGP message.
 pub(super) const PGP_END: &str = "-----END PGP MESSAGE-----";
 
-/// The keys, as globs, that a file's `sops` metadata may contain without making sops contact a
+/// The entries, as globs, that a file's `sops` metadata may contain without making sops contact a
 /// server.
 const SOPS_LOCAL_KEYS: [&str; 9] = [
     "age",

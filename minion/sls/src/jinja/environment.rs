@@ -70,6 +70,9 @@ impl JinjaSettings {
         // Debug mode puts the names of undefined variables into errors. It also collects variable
         // values, which `from_jinja` leaves out.
         jinja.set_debug(true);
+
+        // Limit the number of steps, so that an endless loop fails. Print values as Salt does,
+        // without HTML escaping.
         jinja.set_fuel(Some(FUEL));
         jinja.set_auto_escape_callback(|_| AutoEscape::None);
         jinja.set_formatter(|out, _, value| Ok(out.write_str(&printed(value))?));
@@ -85,8 +88,8 @@ impl JinjaSettings {
             name.into()
         });
 
-        // Load imported templates from the tree. A name with the isolation mark is an import
-        // without context, which needs a prelude.
+        // Load imported templates from the tree. A name that ends in `ISOLATED_MARK` is an import
+        // without context. It gets a prelude that hides the importer's variables.
         let environment = self.environment.clone();
         jinja.set_loader(move |name| {
             let path = template_path(name);
@@ -114,8 +117,8 @@ impl JinjaSettings {
     }
 }
 
-/// Returns the file path for a template name, by removing the mark that an import without context
-/// adds to the name.
+/// Returns the file path for a template name, by removing the suffix that marks a Jinja import
+/// without context.
 pub(super) fn template_path(name: &str) -> String {
     name.trim_end_matches(ISOLATED_MARK).into()
 }
@@ -200,7 +203,7 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
         .replace(&format!("{ISOLATED_MARK}\""), "\"")
         .replace(&format!("{ISOLATED_MARK}:"), ":");
 
-    // Our functions and filters attach their error as the source: see `Error::into_jinja`.
+    // Saltern's functions and filters attach their error as the source: see `Error::into_jinja`.
     let source = std::error::Error::source(error);
     if let Some(attached) = source.and_then(|source| source.downcast_ref::<Error>()) {
         return Error { message, ..attached.clone() };

@@ -9,8 +9,8 @@ use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
 
-/// The names of Salt's Jinja filters that are not built in. A host offers the filter `x` as the
-/// execution function `__filter__.x`.
+/// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
+/// `x` is called as the execution function `__filter__.x`.
 pub const FOREIGN_FILTERS: [&str; 31] = [
     "check_whitelist_blacklist",
     "combinations",
@@ -45,8 +45,7 @@ pub const FOREIGN_FILTERS: [&str; 31] = [
     "xml",
 ];
 
-/// An SLS file to render, in the form in which it is passed to the host when its renderers are not
-/// built in.
+/// An SLS file to render: its name, location, text and extra template variables.
 #[derive(Debug, Clone, Copy)]
 pub struct SlsSource<'a> {
     /// The environment that contains the file.
@@ -62,13 +61,13 @@ pub struct SlsSource<'a> {
 }
 
 impl Renderer {
-    /// Has the host render `sls` with the pipeline of renderers `pipe`. The caller has removed the
-    /// text of the source's `#!` line.
+    /// Renders `sls` in stock Salt, through the [`Host`](super::Host), with the pipeline of
+    /// renderers `pipe`. The caller has removed the text of the source's `#!` line.
     ///
     /// If the pipeline starts with Jinja, this renderer runs that step itself, so that imports come
     /// from this tree.
     ///
-    /// Fails if the host has no such renderers, or if rendering fails.
+    /// Fails if these renderers are not available, or if rendering fails.
     pub(super) fn render_on_host(&self, pipe: &str, sls: SlsSource<'_>) -> Result<Document, Error> {
         // Begin the text with a `#!` line that names the renderers that the host has to run.
         let source = match pipe.split_once('|').filter(|(first, _)| first.trim() == "jinja") {
@@ -89,6 +88,8 @@ impl Renderer {
         };
 
         let location = SourceLocation { file: sls.path.into(), line: 1 };
+
+        // The host returns `None` if it cannot run stock Salt's renderers.
         let data = self.0.host.render(&self.0.minion, &SlsSource { source: &source, ..sls });
         let Some(data) = data else {
             return Err(Error::not_built_in(Feature::Renderer, format!("the renderer '{pipe}'"))
@@ -98,18 +99,18 @@ impl Renderer {
         Ok(Document::foreign(
             sls.path,
             sls.source,
-            from_json(&data.map_err(|cause| location.error(cause))?, true),
+            from_json(&data.map_err(|cause| location.error(cause))?, /* ordered */ true),
         ))
     }
 
-    /// Returns whether, according to the host, a state module may react to `watch`.
+    /// Returns whether a state module that is not built in may react to `watch`.
     pub(crate) fn reacts_to_watch(&self, module: &str) -> bool {
         self.0.host.reacts_to_watch(module)
     }
 }
 
-/// Registers each of [`FOREIGN_FILTERS`] as a filter that calls the host. Such a filter fails if
-/// the host does not offer it.
+/// Registers each Salt filter that is not built in ([`FOREIGN_FILTERS`]) as a call into stock Salt.
+/// Such a filter fails if stock Salt is not available.
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
     for name in FOREIGN_FILTERS {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {

@@ -34,6 +34,10 @@ type BuiltInFn = fn(&CallScope<'_>, &Arguments) -> Result;
 /// it is not built in.
 pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
     Some(match name.split_once('.')? {
+        // A number passed to `arguments`, `lookup_key` or `merge_all` is the position of an
+        // argument in Salt's signature of the function. `scope.data()` is the pillar or the grains,
+        // depending on the function's module.
+        //
         // Reading the pillar, the grains and the configuration.
         ("pillar", "get" | "fetch") => pillar_get,
         ("pillar", "keys") => pillar_keys,
@@ -78,6 +82,7 @@ pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
         ("slsutil", "renderer") => slsutil_renderer,
         ("slsutil", "serialize") => serialize,
         ("slsutil", "deserialize") => deserialize,
+        // `boolstr` returns its argument named `true` or `false`, which defaults to that word.
         ("slsutil", "boolstr") => |_, arguments| {
             let (position, word) =
                 if arguments.flag(0, "value", false) { (1, "true") } else { (2, "false") };
@@ -314,14 +319,18 @@ fn filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         arguments.truthy(4, "base").and_then(|base| get(&lookup, base)),
     ) {
         (Some(selected), Some(base)) if base.kind() == ValueKind::Map => {
-            Some(merge(&base, &require_map(selected)?, false))
+            let merge_lists = false;
+            Some(merge(&base, &require_map(selected)?, merge_lists))
         }
         (selected, base) => selected.or(base).filter(is_set),
     };
 
     // Merge the `merge` argument over the result.
     match (selected, arguments.truthy(2, "merge").map(require_map).transpose()?) {
-        (Some(selected), Some(over)) => Ok(merge_in_place(&require_map(selected)?, &over, false)),
+        (Some(selected), Some(over)) => {
+            let merge_lists = false;
+            Ok(merge_in_place(&require_map(selected)?, &over, merge_lists))
+        }
         (selected, over) => Ok(selected.or(over).into()),
     }
 }
@@ -452,6 +461,7 @@ fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         pipe => format!("#!{pipe}\n{source}"),
     };
 
+    // The source belongs to no SLS, so the SLS name is empty.
     let path = path.trim_start_matches("salt://");
     Ok(scope
         .renderer

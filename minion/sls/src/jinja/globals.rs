@@ -55,15 +55,24 @@ impl Object for RootContext {
     }
 }
 
-/// Registers the global functions, including the helpers that rewritten templates call.
+/// Registers the global functions.
+///
+/// Before minijinja compiles a template, `rewrite` inserts calls that make it behave as in Python's
+/// Jinja. The `rewrite::*` constants are the names of those helpers.
 pub(super) fn register(jinja: &mut Environment<'_>) {
     jinja.add_function(rewrite::MUTABLE, |value: Value| to_mutable(&value));
+
+    // Marks a template's name as an import without context.
     jinja.add_function(rewrite::ISOLATED, |name: String| {
         format!("{name}{}", rewrite::ISOLATED_MARK)
     });
+
+    // Parses the text of tags such as `import_yaml` and `load_json`.
     jinja.add_function(rewrite::LOAD, |kind: String, text: String| {
         filters::parse_content(&kind, &text)
     });
+
+    // Wraps a macro that takes extra arguments.
     jinja.add_function(rewrite::VARIADIC, |inner: Value| Value::from_object(VariadicMacro(inner)));
 
     // Wraps the iterable of each `for` loop. A loop over an untrusted string yields untrusted
@@ -75,6 +84,7 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
         if value.is_none() { Err(template_error("None is not iterable")) } else { Ok(value) }
     });
 
+    // Rejects an assignment that would make a namespace contain itself.
     jinja.add_function(rewrite::ACYCLIC, |namespace: Value, value: Value| {
         check_acyclic(&namespace, &value).map(|()| value)
     });
@@ -99,22 +109,25 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         }
 
         // In Python, the remainder has the sign of the divisor.
-        if let (true, Some(a), Some(b)) =
+        if let (true, Some(dividend), Some(divisor)) =
             (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64())
         {
-            let a = i128::from(a);
-            let b = i128::from(b);
-            return Ok((((a % b + b) % b) as i64).into());
+            let dividend = i128::from(dividend);
+            let divisor = i128::from(divisor);
+            return Ok((((dividend % divisor + divisor) % divisor) as i64).into());
         }
 
-        let a = f64::try_from(left)?;
-        let b = f64::try_from(right)?;
-        return Ok((a - b * (a / b).floor()).into());
+        let dividend = f64::try_from(left)?;
+        let divisor = f64::try_from(right)?;
+        return Ok((dividend - divisor * (dividend / divisor).floor()).into());
     };
 
     // minijinja has no `%r`, and prints lists and maps differently from Python. Convert those
     // values to their `repr` first, and format them with `%s`.
     let mut values = if right.is_tuple() { items(&right) } else { vec![right] };
+
+    // `%%` is a literal percent sign. Every other `%` begins a conversion, which takes the next
+    // value.
     let mut parts: Vec<String> = pattern.split("%%").map(str::to_owned).collect();
     let conversions = parts.iter().flat_map(|part| part.split('%').skip(1));
     for (conversion, value) in conversions.zip(&mut values) {
@@ -145,10 +158,10 @@ impl Object for VariadicMacro {
     fn call(self: &Arc<Self>, state: &mut State<'_, '_>, values: &[Value]) -> Result<Value, Error> {
         let parameters: Vec<String> =
             items(&self.0.get_attr("arguments")?).iter().map(python_str).collect();
-        let Arguments { positional: mut positional, keywords: keywords, .. } =
-            Arguments::from_values(values);
+        let Arguments { mut positional, keywords, .. } = Arguments::from_values(values);
 
-        // Split off the positional and keyword arguments for which the macro has no parameter.
+        // Split off the positional and keyword arguments for which the macro has no parameter. Its
+        // last two parameters, `varargs` and `kwargs`, do not count.
         let varargs =
             positional.split_off(positional.len().min(parameters.len().saturating_sub(2)));
         let (mut named, kwargs): (Vec<_>, Vec<_>) = keywords

@@ -58,10 +58,11 @@ pub(super) fn call_python_method(
             format!("{sign}{}{digits}", padding("0")).into()
         }
         "expandtabs" => expand_tabs(string, arguments.number(0, "tabsize", 8)).into(),
+        // These are `find` and `rfind`, except that a result of -1 becomes an error.
         "index" | "rindex" => {
-            let found =
+            let position =
                 unknown_method_callback(state, value, &method.replace("index", "find"), values)?;
-            found.as_usize().ok_or_else(|| template_error("substring not found"))?.into()
+            position.as_usize().ok_or_else(|| template_error("substring not found"))?.into()
         }
         "encode" => Value::from_bytes(string.into()),
         "decode" if value.kind() == ValueKind::Bytes => string.into(),

@@ -70,7 +70,8 @@ fn current_renderer() -> Option<Renderer> {
     RENDERERS.with_borrow(|renderers| renderers.last().cloned())
 }
 
-/// Returns the host of the innermost rendering on this thread. Fails outside a rendering.
+/// Returns the provider of execution functions, time and secrets for the innermost rendering on
+/// this thread. Fails outside a rendering.
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
     let renderer =
         current_renderer().ok_or_else(|| data::template_error("no template is being rendered"))?;
@@ -159,8 +160,8 @@ pub struct TemplateCache {
     /// One minijinja environment for each combination of settings. Each holds the templates that it
     /// has compiled.
     environments: Mutex<HashMap<JinjaSettings, Arc<Environment<'static>>>>,
-    /// A second cache for files that use the `gpg` renderer. Its templates have their PGP messages
-    /// tagged, as [`provenance`] explains.
+    /// A second cache for files that use the `gpg` renderer. In its templates, each PGP message
+    /// carries a tag that proves that it was written in the tree (see [`provenance`]).
     tagged: OnceLock<Arc<TemplateCache>>,
 }
 
@@ -244,12 +245,11 @@ impl Renderer {
         sls: &str,
         variables: &Value,
     ) -> Result<Option<Document>, Error> {
-        let found = self
+        let file = self
             .tree()
             .read_sls(environment, sls)
             .map_err(|error| SourceLocation::default().error(error.to_string()))?;
-        found
-            .map(|(path, source)| self.render_document(environment, sls, &path, &source, variables))
+        file.map(|(path, source)| self.render_document(environment, sls, &path, &source, variables))
             .transpose()
     }
 
@@ -265,6 +265,7 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<Document, Error> {
+        // A file that is encrypted with SOPS is decrypted instead of rendered.
         if encrypted::is_sops(source) {
             return self.sops_document(path, source);
         }
@@ -279,7 +280,8 @@ impl Renderer {
                 None => (default_pipe.as_str().unwrap_or("jinja|yaml"), source),
             };
 
-        // A final `gpg` step is built in only if the host can decrypt.
+        // If the last step is `gpg` and the host can decrypt, run the steps before it and decrypt
+        // their result here. Otherwise run the whole pipeline as it is.
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
         let file = SlsSource { environment, sls, path, source, variables };
         let Some(((pipe, _), decrypter)) = before_gpg.zip(self.0.host.decrypter()) else {
@@ -299,9 +301,9 @@ impl Renderer {
     }
 
     /// Renders `file` with the pipeline of renderers `pipe`, such as `jinja|yaml`. Pipelines that
-    /// are not built in are passed to the host.
+    /// are not built in are passed to the [`Host`], which may run them in stock Salt.
     fn render_pipeline(&self, pipe: &str, file: SlsSource<'_>) -> Result<Document, Error> {
-        let SlsSource { environment, sls, path, source, variables: variables } = file;
+        let SlsSource { environment, sls, path, source, variables } = file;
         let parse = |text: RenderedText| {
             if pipe.contains("json") { text.into_json() } else { text.into_yaml() }
         };
@@ -470,7 +472,7 @@ impl Renderer {
         let inline_settings = source
             .lines()
             .next()
-            .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, false).ok());
+            .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, /* ordered */ false).ok());
         let jinja_options = inline_settings.unwrap_or_else(|| self.option(settings_option));
         let settings = JinjaSettings::new(
             environment,
@@ -493,6 +495,8 @@ impl Renderer {
         };
 
         let variables = globals::RootContext { variables, jinja: Arc::clone(&jinja) };
+
+        // `RENDERERS` is this thread's stack of renderings in progress.
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(
                 at_line(1).error(format!("templates render each other more than {DEPTH_MAX} deep"))

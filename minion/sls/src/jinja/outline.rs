@@ -20,8 +20,9 @@ use std::ops::Range;
 
 const INCLUDE: &str = "include";
 
-/// The prefix of a placeholder in an outline. It is followed by the letter of the placeholder's
-/// kind, a number that keeps map keys distinct, and an underscore.
+/// The prefix of the placeholders that stand in for printed values when a rendered text is checked
+/// for YAML injection. It is followed by the letter of the placeholder's kind, a number that keeps
+/// map keys distinct, and an underscore.
 const PLACEHOLDER_PREFIX: &str = "__printed";
 
 /// The error message for a value from the minion that changes the structure of a document.
@@ -29,7 +30,8 @@ const INJECTION_MESSAGE: &str = "a printed grain or mine value changes the struc
                                  print it with `| json`, or with `| load_yaml | \
                                  json` if it is meant to hold a list or map";
 
-/// The kind of data that a placeholder may represent when it makes up an entire YAML value.
+/// The kind of data that may appear where a template printed an entire YAML value. The check for
+/// YAML injection marks each such position with a placeholder of this kind.
 #[derive(Clone, Copy)]
 enum PlaceholderKind {
     /// Any value, including a list or a map.
@@ -53,8 +55,8 @@ impl PlaceholderKind {
     }
 }
 
-/// A byte range of a rendered text that is replaced by a placeholder in the text's outline, with
-/// the kind of that placeholder.
+/// A byte range of a rendered text that a template printed, with the kind of placeholder that
+/// replaces it when the text is checked for YAML injection.
 type Gap = (Range<usize>, PlaceholderKind);
 
 /// Checks for YAML injection in `data`, which a template has parsed from `text` with a filter such
@@ -81,7 +83,8 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
         untrusted.add(data);
     }
 
-    // Otherwise the data must have the same structure as with placeholders for the minion's parts.
+    // In any case, the data must have the same structure as its outline. The outline is the text
+    // parsed with a placeholder in each gap, which is a part that the minion controls.
     let gaps: Vec<Gap> = untrusted
         .find_parts(text)
         .into_iter()
@@ -93,7 +96,8 @@ pub(super) fn check_loaded(text: &str, data: &Value) -> Result<(), minijinja::Er
     Ok(())
 }
 
-/// Marks as untrusted the scalars of `data` at the positions where `outline` has a placeholder.
+/// Marks as untrusted the scalars of `data` that a template printed. `outline` is the same
+/// document, parsed with a placeholder for each printed value.
 ///
 /// Parsing has removed their quotes and escapes, so they may differ from the strings that are
 /// already marked. A template could print them again.
@@ -114,9 +118,9 @@ fn distrust_printed_values(outline: &Value, data: &Value, untrusted: &UntrustedS
     }
 }
 
-/// Parses `text` with a placeholder in each of `gaps`, which gives the structure that the author
-/// wrote. Returns this outline if `data`, parsed from the unchanged text, has the same structure,
-/// and `None` otherwise.
+/// Parses `text` with a placeholder in each of `gaps`, the ranges that a template printed. This
+/// gives the outline: the structure that the author wrote. Returns the outline if `data`, parsed
+/// from the unchanged text, has the same structure, and `None` otherwise.
 ///
 /// Without gaps there is nothing to compare, and the result is an undefined value.
 fn matching_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
@@ -143,8 +147,9 @@ fn matching_outline(text: &str, gaps: &[Gap], data: &Value) -> Option<Value> {
         .filter(|written| matches_outline(written, data) || (written.is_none() && !data.is_true()))
 }
 
-/// Returns whether one of the untrusted `gaps` in `text` contains a YAML alias for an anchor that
-/// `outline` defines.
+/// Returns whether a part of `text` that the minion controls contains a YAML alias for one of the
+/// author's anchors. `gaps` are the printed ranges, and `outline` is `text` with placeholders in
+/// them.
 ///
 /// An alias is a single value, so it leaves the structure intact. But it could refer to a value
 /// that the template loads and does not give to this minion.
@@ -166,6 +171,9 @@ fn has_alias(text: &str, gaps: &[Gap], outline: &str) -> bool {
 impl Document {
     /// Checks for YAML injection by the minion. Fails if an untrusted string adds, removes or
     /// changes anything except the one value that it is printed into.
+    ///
+    /// A gap is a range of the rendered text that the minion controls. The outline is the text
+    /// parsed with a placeholder in each gap. It must have the same structure as the real data.
     pub(super) fn check_untrusted(&self, untrusted: &UntrustedStrings) -> Result<(), Error> {
         // Find the untrusted strings in the output of each expression. Serialized JSON is safely
         // quoted, so it may be a list or a map.
@@ -173,14 +181,18 @@ impl Document {
         let mut gaps: Vec<Gap> = Vec::new();
         for span in printed {
             let output = &text[span.clone()];
-            let found = untrusted.find(output);
-            if !found.is_empty() && untrusted.is_serialized(output) {
+            let untrusted_parts = untrusted.find(output);
+            if !untrusted_parts.is_empty() && untrusted.is_serialized(output) {
                 gaps.push((span, PlaceholderKind::AnyValue));
                 continue;
             }
 
             let within_text = |part: Range<usize>| span.start + part.start..span.start + part.end;
-            gaps.extend(found.into_iter().map(|part| (within_text(part), PlaceholderKind::Scalar)));
+            gaps.extend(
+                untrusted_parts
+                    .into_iter()
+                    .map(|part| (within_text(part), PlaceholderKind::Scalar)),
+            );
         }
 
         if let Some(outline) = matching_outline(text, &gaps, &self.data) {
@@ -304,8 +316,8 @@ fn matches_outline(written: &Value, data: &Value) -> bool {
     }
 }
 
-/// Returns whether `data` matches `pattern`, an outline string that contains placeholders. The text
-/// around the placeholders must occur in `data` in the same order.
+/// Returns whether `data` matches `pattern`, a string in which placeholders stand for values that a
+/// template printed. The text around the placeholders must occur in `data` in the same order.
 fn matches_placeholder_string(pattern: &str, data: &Value) -> bool {
     // Split the pattern into its leading text and, for each placeholder, its name and the text
     // after it.

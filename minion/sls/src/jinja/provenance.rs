@@ -13,10 +13,12 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-/// The random SipHash key for the tags of PGP messages. The key never leaves this process.
+/// The random SipHash key for the tags that prove that a PGP message was written in the pillar
+/// tree. The key never leaves this process.
 static TAG_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// The length of a message's tag in hexadecimal digits.
+/// The length in hexadecimal digits of the tag (a keyed hash) that is inserted into each PGP
+/// message of the pillar tree.
 const TAG_DIGITS: usize = 16;
 
 /// A view of a tree in which each PGP message has a tag, which proves that the message comes from
@@ -24,8 +26,9 @@ const TAG_DIGITS: usize = 16;
 struct TaggedTree(Arc<dyn Tree>);
 
 impl Renderer {
-    /// Returns a renderer that shares this renderer's minion data, but reads the tree's files with
-    /// their PGP messages tagged.
+    /// Returns a renderer that shares this renderer's minion data, but inserts a tag into each PGP
+    /// message that it reads from the tree. The tag proves that the message does not come from a
+    /// minion.
     pub(super) fn with_tagged_tree(&self) -> Self {
         let RendererInner { tree, host, minion, pillar_of_sls, compiled, untrusted } = &*self.0;
         let compiled = compiled.tagged.get_or_init(|| {
@@ -57,12 +60,13 @@ pub(super) fn tag_messages(source: &str) -> String {
     text
 }
 
-/// Verifies the tag at the start of a PGP message's body, and returns the body without it. Returns
-/// `None` if the tag is missing or belongs to another message.
+/// Verifies the tag (a keyed hash that proves the message's origin) at the start of a PGP message's
+/// body, and returns the body without it. Returns `None` if the tag is missing or belongs to
+/// another message.
 pub(super) fn strip_valid_tag(tagged: &str) -> Option<&str> {
     tagged
         .split_at_checked(TAG_DIGITS)
-        .filter(|(found, body)| *found == tag(body))
+        .filter(|(prefix, body)| *prefix == tag(body))
         .map(|(_, body)| body)
 }
 

@@ -17,8 +17,8 @@
 
 use std::fmt::Write;
 
-/// The helper function that makes a list or map mutable. Like the other helpers that rewritten
-/// templates call, it has a name that no real template uses by accident.
+/// The name of the template function that makes a list or map mutable. Like the other helpers that
+/// rewritten templates call, it has a name that no real template uses by accident.
 pub(super) const MUTABLE: &str = "__changeable";
 /// The helper function that checks the iterable of a `for` loop.
 pub(super) const ITERABLE: &str = "__iterable";
@@ -159,6 +159,7 @@ impl<'a> Tag<'a> {
     /// Splits the tag at the start of `source` into tokens, up to the closing delimiter `end`.
     /// Fails if the tag or a string in it is not closed, or if the tag has too many tokens.
     fn tokenize(source: &'a str, end: &str) -> Result<Self, String> {
+        // The opening delimiter has two characters, or three with whitespace control, as in `{%-`.
         let open_len = if source[2..].starts_with(['-', '+']) { 3 } else { 2 };
         let mut tokens = Vec::new();
         let mut offset = open_len;
@@ -217,6 +218,10 @@ impl<'a> Tag<'a> {
     ///
     /// `after` is the rest of the template. `closing_tags` is the stack of texts that will close
     /// the open macros and load blocks.
+    ///
+    /// `with_content` puts text between this tag's delimiters, so a `%}{%` in that text yields
+    /// several tags. `MUTABLE`, `ACYCLIC`, `ITERABLE` and `LOAD` are the names of helper functions
+    /// that the template calls.
     fn rewritten(mut self, after: &str, closing_tags: &mut Vec<String>) -> Result<String, String> {
         self.tokens.pop_if(|last| last.text == ":"); // Jinja ignores a colon at the end
         let tokens = &self.tokens[..];
@@ -353,6 +358,8 @@ fn scan_token(first: char, rest: &str) -> Result<(TokenKind, usize), String> {
                 escaped = c == '\\' && !escaped;
                 end
             });
+
+            // The length includes both quotes.
             (TokenKind::StringLiteral, end.ok_or("text in quotes has no end")? + 2)
         }
         c if c.is_alphabetic() || c == '_' => {
@@ -399,9 +406,9 @@ fn verbatim_text(tokens: &[Token]) -> String {
 fn find_top_level(tokens: &[Token], needle: &str) -> Option<usize> {
     let mut depth = 0;
     tokens.iter().position(|token| {
-        let found = depth == 0 && token.text == needle && token.kind != TokenKind::StringLiteral;
+        let is_match = depth == 0 && token.text == needle && token.kind != TokenKind::StringLiteral;
         depth += nesting(token);
-        found
+        is_match
     })
 }
 
@@ -420,7 +427,8 @@ fn has_context(tokens: &[Token]) -> bool {
 }
 
 /// Rewrites the expression that names an imported template. For an import without context, the name
-/// is wrapped in a helper call that marks it as isolated.
+/// is wrapped in a helper call that marks it, so that the loader hides the importer's variables
+/// from that template.
 fn template_name(tokens: &[Token], with_context: bool) -> String {
     if with_context {
         rewrite_expression(tokens)
@@ -469,6 +477,8 @@ fn rewrite_expression(tokens: &[Token]) -> String {
         match (token.kind, token.text) {
             (TokenKind::Punctuation, "[") if !after_value => open(&format!("{MUTABLE}(["), "])"),
             (TokenKind::Punctuation, "{") if !after_value => open(&format!("{MUTABLE}({{"), "})"),
+            // This is a subscript. `x['name'](…)` becomes `x.name(…)`, and a slice becomes a method
+            // call. In both cases, `index` skips the tokens up to the `]`.
             (TokenKind::Punctuation, "[") => match method_name(&tokens[index..]) {
                 Some(name) => {
                     write!(out, ".{name}").ok();

@@ -18,8 +18,8 @@ use std::sync::Arc;
 /// The execution functions through which a pillar template can read the mine.
 pub const MINE_FUNCTIONS: [&str; 2] = ["mine.get", "saltutil.runner"];
 
-/// Substrings that identify, by name, the host's functions that compute their result from their
-/// arguments, such as hashes and encodings.
+/// Substrings of the names of execution functions that compute their result from their arguments,
+/// such as hashes and encodings. Such a result is masked if an argument is a secret.
 const TRANSFORMING_NAME_PARTS: [&str; 9] =
     ["hash", "digest", "encode", "decode", "base64", "crypt", "password", "nacl.", "pem"];
 
@@ -68,7 +68,8 @@ impl Salt {
         if self.name.is_empty() { part.into() } else { format!("{}.{part}", self.name) }
     }
 
-    /// Runs an execution function, and tracks the secrets and untrusted strings in its result.
+    /// Runs an execution function with the arguments `values`. Records which parts of its result
+    /// are secret or controlled by the minion.
     fn run(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let result = self.dispatch(function, values)?;
         if derives_result_from_arguments(function) {
@@ -85,8 +86,9 @@ impl Salt {
         Ok(result)
     }
 
-    /// Runs `function` as a built-in function if there is one, and otherwise on the host. Fails if
-    /// neither has it, or if the function fails.
+    /// Runs the execution function `function` with the arguments `values`: in this crate if it is
+    /// built in, and otherwise through the [`Host`](super::Host). Fails if neither has it, or if
+    /// the function fails.
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::from_values(values);
         if let Some(built_in) = functions::find_built_in(function) {
@@ -128,7 +130,7 @@ impl Salt {
         }
 
         match host.call(call) {
-            Ok(value) => Ok(from_json(&value, false)),
+            Ok(value) => Ok(from_json(&value, /* ordered */ false)),
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
         }
     }

@@ -10,8 +10,8 @@ use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
 use std::sync::Arc;
 
-/// The filters that transform text but are not registered through `filters::add_filter`, which
-/// tracks derived values itself. These filters need a wrapper that does the tracking.
+/// The filters that transform text but are not registered through `filters::add_filter`. They need
+/// their own wrapper, which marks a result as secret or untrusted if an input was.
 const UNTRACKED_FILTERS: [&str; 12] = [
     "title",
     "reverse",
@@ -27,9 +27,11 @@ const UNTRACKED_FILTERS: [&str; 12] = [
     rewrite::PERCENT,
 ];
 
-/// Registers the function `secret`, and adds the tracking of secrets and untrusted strings to
-/// methods, slices and the remaining filters. Must be called after all filters have been
-/// registered.
+/// Registers the function `secret`, and adds tracking to methods, slices and the filters that lack
+/// it. Must be called after all filters have been registered.
+///
+/// Tracking means that a value derived from a secret is masked in output too, and that a value
+/// derived from a string that the minion controls is untrusted too.
 pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {

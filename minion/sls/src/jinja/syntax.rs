@@ -26,6 +26,9 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
 
     let has_jinja = ["{{", "{%", "{#"].iter().any(|mark| source.contains(mark));
     let as_rendered = || RenderedText::new(path, source.into(), Vec::new());
+
+    // A template can only be parsed as Jinja, because its output depends on the minion. A file
+    // without Jinja tags is its own output, so it is parsed as data.
     match pipe.split('|').map(str::trim).collect::<Vec<_>>()[..] {
         _ if first_line.starts_with("#jinja2:") => Ok(()),
         ["jinja", ..] if has_jinja => {

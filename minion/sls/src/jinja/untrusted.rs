@@ -32,7 +32,7 @@ const UNINDEXED_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct UntrustedStrings(Mutex<UntrustedIndex>);
 
-/// The recorded strings, and the index for finding them in a text.
+/// The recorded strings that a minion controls, and an automaton for finding them in a text.
 #[derive(Default)]
 struct UntrustedIndex {
     is_enabled: bool,
@@ -166,7 +166,8 @@ impl UntrustedStrings {
         }
     }
 
-    /// Returns whether [`UntrustedStrings::add_serialized`] was called with this text.
+    /// Returns whether `text` was recorded as the JSON form of a list or map, which is safe to
+    /// print.
     pub(super) fn is_serialized(&self, text: &str) -> bool {
         self.lock().serialized.contains(text)
     }
@@ -177,8 +178,8 @@ impl UntrustedStrings {
         self.lock().find(text, 0)
     }
 
-    /// Returns the byte ranges of the untrusted strings in `text` like [`UntrustedStrings::find`],
-    /// but ignores a string that makes up all of `text`.
+    /// Returns the byte ranges of the untrusted strings in `text`, in order and with overlaps
+    /// joined. Ignores a string that makes up all of `text`.
     pub(super) fn find_parts(&self, text: &str) -> Vec<Range<usize>> {
         self.lock().find(text, text.trim().len())
     }
@@ -202,7 +203,7 @@ impl UntrustedIndex {
                 .ok();
         }
 
-        let mut found: Vec<Range<usize>> = Vec::new();
+        let mut ranges: Vec<Range<usize>> = Vec::new();
         let mut add_match = |range: Range<usize>| {
             if ignored_len > 0 && text[range.clone()].trim().len() == ignored_len {
                 return;
@@ -210,11 +211,11 @@ impl UntrustedIndex {
 
             // Join overlaps at once, which keeps the list short even if strings overlap in
             // thousands of ways.
-            match found.last_mut() {
+            match ranges.last_mut() {
                 Some(last) if range.start < last.end && last.start < range.end => {
                     *last = last.start.min(range.start)..last.end.max(range.end);
                 }
-                _ => found.push(range),
+                _ => ranges.push(range),
             }
         };
 
@@ -229,7 +230,7 @@ impl UntrustedIndex {
             }
         }
 
-        join_overlapping(found)
+        join_overlapping(ranges)
     }
 }
 

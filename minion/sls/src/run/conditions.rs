@@ -12,7 +12,8 @@ use saltern_wire::function::Invocation;
 const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
-/// Returns the names of the execution functions that the conditions and slots of `state` call.
+/// Returns the names of the execution functions that `state` calls in `onlyif`, `unless` and
+/// `__slot__:` arguments.
 pub fn called_functions(state: &State) -> Vec<String> {
     let conditions = [state.list("onlyif"), state.list("unless")].concat();
     let mut functions: Vec<String> = conditions
@@ -35,8 +36,8 @@ impl StepReplay<'_> {
     pub(super) fn reason_to_skip(&mut self) -> Result<Option<String>, Halt> {
         let state = self.state;
 
-        // Each answer holds whether the condition skips the state, and its line of the comment.
-        let mut answers = Vec::new();
+        // Each verdict holds whether the condition skips the state, and its line of the comment.
+        let mut verdicts = Vec::new();
 
         // The conditions' commands inherit some of the state's arguments.
         let excluded = state.list("cmd_opts_exclude");
@@ -46,6 +47,7 @@ impl StepReplay<'_> {
             .filter_map(|name| Some((name.into(), to_json(state.chunk.get(name)?))))
             .collect();
 
+        // `skips_if` is the result of the condition that skips the state.
         for (name, skips_if) in [("onlyif", false), ("unless", true)] {
             let Some(entries) = state.chunk.get(name).map(items) else { continue };
             if entries.is_empty() {
@@ -69,7 +71,7 @@ impl StepReplay<'_> {
             if !entries.is_empty() {
                 // A command that could not be started skips the state, for either condition.
                 let holds = self.all_hold(&entries, &options)?.unwrap_or(skips_if);
-                answers.push((holds == skips_if, format!("{name} condition is {holds}")));
+                verdicts.push((holds == skips_if, format!("{name} condition is {holds}")));
             }
         }
 
@@ -84,18 +86,19 @@ impl StepReplay<'_> {
                 || "All files in creates exist".into(),
                 |path| format!("{path} exists"),
             );
-            answers.push((
+            verdicts.push((
                 all_exist,
                 if all_exist { comment } else { "Creates files not found".into() },
             ));
         }
 
-        let (skips, comments): (Vec<bool>, Vec<String>) = answers.into_iter().unzip();
+        let (skips, comments): (Vec<bool>, Vec<String>) = verdicts.into_iter().unzip();
         Ok(skips.contains(&true).then(|| comments.join("\n")))
     }
 
-    /// Returns whether all `entries` hold, which means that each command succeeds and each function
-    /// returns a truthy value. Stops at the first entry that does not hold.
+    /// Returns whether all `entries` of an `onlyif`, `unless` or `check_cmd` hold, which means that
+    /// each command succeeds and each function returns a truthy value. Stops at the first entry
+    /// that does not hold. `options` are the commands' keyword arguments, such as `cwd`.
     ///
     /// Returns `None` if a command could not be started, in which case Salt skips the state.
     pub(super) fn all_hold(

@@ -64,7 +64,7 @@ pub enum Call {
 pub struct StateCall {
     /// The state whose function is to be called.
     pub state: Arc<State>,
-    /// The state's low chunk, with each slot replaced by its function's result.
+    /// The state's low chunk, with each `__slot__:` argument replaced by its function's result.
     pub arguments: Map,
     /// Whether this is a dry run, which must not change anything.
     pub test: bool,
@@ -95,8 +95,8 @@ pub struct FinishedState {
     pub report: StateResult,
     /// Whether the state's requisites allowed it to run.
     pub ran: bool,
-    /// The commands and execution functions that were run for the state's conditions, slots and
-    /// `check_cmd`.
+    /// The commands and execution functions that were run for the state's conditions, `__slot__:`
+    /// arguments and `check_cmd`.
     pub commands: Vec<String>,
     /// The time at which the state started, on the clock whose values are passed to [`Run::next`].
     pub started: Duration,
@@ -193,8 +193,9 @@ impl Run {
         self.low.steps.get(self.step).map(|step| &self.low.states[step.state])
     }
 
-    /// Returns the current state and the states directly after it, up to the first whose requisites
-    /// are not yet known to allow a plain run.
+    /// Returns the current state and the states directly after it that are already known to run.
+    /// Stops at the first state that has an unfinished requisite, would be skipped, would react to
+    /// `watch`, or is a dry run for `prereq`.
     pub fn upcoming(&self) -> impl Iterator<Item = &State> {
         let will_run = |step: &&Step| {
             !step.is_dry_run
@@ -225,12 +226,12 @@ impl Run {
     /// Records the result of the current step and advances to the next. After a failure with
     /// `failhard`, skips the remaining steps.
     fn finish_step(&mut self, finished: FinishedState) {
-        let Step { state, is_dry_run: trial, .. } = self.low.steps[self.step];
+        let Step { state, is_dry_run, .. } = self.low.steps[self.step];
         self.step += 1;
         self.started = None;
         self.outcomes = Vec::new();
 
-        if trial {
+        if is_dry_run {
             self.dry_run_results.insert(state, finished.report);
             return;
         }

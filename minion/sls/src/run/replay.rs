@@ -25,15 +25,16 @@ pub(super) enum Halt {
     Failed(String),
 }
 
-/// One replay of a run's current step, which uses the recorded outcomes of the calls that the step
-/// has made so far.
+/// One execution of a state run's current step from its start. Calls that the step has already made
+/// get their recorded outcomes, and the first new call halts it.
 pub(super) struct StepReplay<'a> {
     run: &'a Run,
     step: &'a Step,
     pub state: &'a Arc<State>,
     /// The recorded outcomes that this replay has not used yet.
     outcomes: std::slice::Iter<'a, Outcome>,
-    /// The commands and execution functions that were run for conditions, slots and `check_cmd`.
+    /// The commands and execution functions that were run for conditions, `__slot__:` arguments and
+    /// `check_cmd`.
     pub commands: Vec<String>,
     /// Whether a condition (`onlyif`, `unless` or `creates`) skipped the latest attempt.
     skipped: bool,
@@ -52,7 +53,8 @@ impl<'a> StepReplay<'a> {
         }
     }
 
-    /// Replays the step. Returns the state's result and whether its requisites allowed it to run.
+    /// Executes the step from its start, using the recorded outcomes of the calls that it has
+    /// already made. Returns the state's result and whether its requisites allowed it to run.
     ///
     /// Returns `Err` with the next call if that call has no outcome yet.
     pub(super) fn perform(&mut self) -> Result<(StateResult, bool), Box<Call>> {
@@ -61,6 +63,7 @@ impl<'a> StepReplay<'a> {
             // A step that reacts to `listen` calls `mod_watch` with an empty list of changed
             // states.
             RequisiteVerdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
+            // Watched states have changed. Run the state normally first, and then its `mod_watch`.
             RequisiteVerdict::React(changed) => match self.with_retries(None)? {
                 // A state that made changes itself, such as a service that was just started, does
                 // not need to react. Neither does a state that a condition skipped.
@@ -72,7 +75,7 @@ impl<'a> StepReplay<'a> {
         // In a dry run, flag a successful result that could be different in a real run.
         if self.run.options.test {
             // Conditions were evaluated on the host as it is now, not as the earlier states would
-            // leave it.
+            // leave it. A result of `None` means that an earlier state predicts a change.
             let skip_is_uncertain = self.skipped
                 && self.run.finished.iter().any(|earlier| earlier.report.result.is_none());
             if !report.may_run
@@ -107,7 +110,10 @@ impl<'a> StepReplay<'a> {
     /// attempt.
     ///
     /// If `changed` is set, the state's `mod_watch` is run for these changed states instead.
-    /// Returns `Err` with the next call if that call has no outcome yet.
+    ///
+    /// This function does no I/O. It replays the recorded `outcomes` of earlier calls, and returns
+    /// `Err` with the first call that has no outcome yet. The caller performs that call and starts
+    /// over.
     fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Box<Call>> {
         // Read the `retry` settings, with Salt's defaults.
         let retry = self
@@ -151,7 +157,8 @@ impl<'a> StepReplay<'a> {
     }
 
     /// Makes one attempt to run the state: evaluates its conditions, calls its function unless they
-    /// skip it, and runs `check_cmd`.
+    /// skip it, and runs `check_cmd`. If `changed` lists watched states that changed, `mod_watch`
+    /// is called instead of the function.
     fn attempt(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let reason = self.reason_to_skip()?;
         self.skipped = reason.is_some();
@@ -177,10 +184,11 @@ impl<'a> StepReplay<'a> {
         Ok(report)
     }
 
-    /// Fills in the slots of the state's arguments and returns the recorded result of its state
-    /// function. Halts with the call if there is no outcome yet.
+    /// Resolves the state's `__slot__:` arguments and returns the recorded result of its state
+    /// function. If that call has not been made yet, returns it in `Halt::NeedsCall` for the caller
+    /// to perform.
     ///
-    /// If `changed` is set, the call is to the state's `mod_watch`.
+    /// If `changed` lists watched states that changed, the call is to the state's `mod_watch`.
     fn call_function(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Halt> {
         let mut arguments: Map =
             self.state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
@@ -196,6 +204,7 @@ impl<'a> StepReplay<'a> {
 
         match self.outcomes.next() {
             Some(Outcome::State(report)) => Ok(report.clone()),
+            // A plain value is the wrong kind of outcome for a state function.
             Some(Outcome::Value(value)) => Err(Halt::Failed(value.to_string())),
             Some(Outcome::Failed(cause)) => Err(Halt::Failed(cause.clone())),
             None => {

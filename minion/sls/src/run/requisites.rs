@@ -148,6 +148,7 @@ impl Run {
         if let Some(dry_run) = self.dry_run_results.get(&step.state) {
             return StateResult {
                 result: dry_run.result,
+                refused: dry_run.refused,
                 ..StateResult::failure(&dry_run.comment)
             };
         }

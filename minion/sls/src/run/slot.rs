@@ -18,8 +18,8 @@ pub(super) struct Slot {
 }
 
 impl StepReplay<'_> {
-    /// Replaces each slot within `value` by the result of its execution function. Halts if a call
-    /// has no outcome yet or has failed.
+    /// Replaces each Salt slot (a `__slot__:salt:…` string) within `value` by the result of its
+    /// execution function. Returns `Halt` if such a call has yet to be made or has failed.
     pub(super) fn fill_slots(&mut self, value: &mut Value) -> Result<(), Halt> {
         for (Slot { call, path, suffix }, target) in find_slots(value) {
             self.commands.push(call.function.clone());
@@ -37,8 +37,8 @@ impl StepReplay<'_> {
     }
 }
 
-/// Returns the slots within `value`, each with a reference to the string that it was parsed from,
-/// so that the caller can replace it.
+/// Returns the Salt slots (`__slot__:salt:…` strings) within `value`, each with a reference to the
+/// string that it was parsed from, so that the caller can replace it.
 pub(super) fn find_slots(value: &mut Value) -> Vec<(Slot, &mut Value)> {
     match value {
         Value::Array(items) => items.iter_mut().flat_map(find_slots).collect(),
@@ -48,8 +48,8 @@ pub(super) fn find_slots(value: &mut Value) -> Vec<(Slot, &mut Value)> {
     }
 }
 
-/// Parses a slot. Returns `None` if `text` is not a complete slot. As in Salt, all arguments of the
-/// call are strings.
+/// Parses a Salt slot: `__slot__:salt:module.function(a, b=c).path ~ text`. Returns `None` if
+/// `text` is not a complete slot. As in Salt, all arguments of the call are strings.
 fn parse(text: &str) -> Option<Slot> {
     let (function, rest) = text.strip_prefix("__slot__:salt:")?.split_once('(')?;
     let mut call = Invocation { function: function.trim().into(), ..Invocation::default() };

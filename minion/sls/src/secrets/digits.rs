@@ -54,8 +54,9 @@ impl DigitEncoding {
         found
     }
 
-    /// Returns the offset and the value of each digit in the run of digits that begins at `start`.
-    /// A run continues on the next line, after any indentation and the `+` or `-` of a diff.
+    /// Returns the offset and the value of each of the consecutive digits that begin at `start` in
+    /// `text`. The digits may continue on the next line, after any indentation and the `+` or `-`
+    /// of a diff.
     fn digit_run(self, text: &[u8], start: usize) -> impl Iterator<Item = (usize, u8)> {
         let mut offset = start;
         std::iter::from_fn(move || {

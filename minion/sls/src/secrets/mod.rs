@@ -32,8 +32,8 @@ pub use saltern_wire::pillar::MASK;
 /// JSON within YAML within a message. Each layer multiplies the work.
 const LAYERS_MAX: usize = 3;
 
-/// The number of encoding layers that Base64 or hex counts as. They cost more than escapes, because
-/// they are decoded at every alignment.
+/// The share of `LAYERS_MAX`, the limit on nested encodings, that one Base64 or hex decoding uses
+/// up. It costs more than undoing escapes, because it is tried at every alignment.
 const DIGIT_LAYERS: usize = 2;
 
 /// The prefix of the BEGIN and END lines of keys and certificates. These lines are the same for all
@@ -50,7 +50,7 @@ pub struct Secrets(Mutex<SecretsState>);
 struct SecretsState {
     /// The secrets that templates can read, by name.
     named: BTreeMap<String, String>,
-    /// Every string to mask, with the sequence number of the last time that it was added.
+    /// Every string to mask, with the sequence number of its most recent addition.
     hidden: BTreeMap<String, u64>,
     /// The number of times that a string has been added, which supplies the sequence numbers.
     sequence: u64,
@@ -122,9 +122,9 @@ impl Secrets {
     pub fn mask(&self, text: &str) -> String {
         let mut masked = String::new();
         let mut copied_to = 0;
-        for found in self.find(text) {
-            masked.extend([&text[copied_to..found.start], MASK]);
-            copied_to = found.end;
+        for range in self.find(text) {
+            masked.extend([&text[copied_to..range.start], MASK]);
+            copied_to = range.end;
         }
         masked + &text[copied_to..]
     }
@@ -174,6 +174,7 @@ impl Secrets {
             return;
         }
 
+        // YAML may fold a secret's lines. Mask the folded form too.
         let result_texts = scalar_texts(result);
         for text in &result_texts {
             self.hide_folded(text);
@@ -293,8 +294,9 @@ fn search_without(
         .collect()
 }
 
-/// Returns whether `c` is a filler character, or could have been dropped or substituted when a file
-/// was written with `encoding_errors`.
+/// Returns whether `c` is a filler character (whitespace, quotes and the like), or may have been
+/// dropped or substituted when Salt's `encoding_errors` option wrote a file in a narrower character
+/// set.
 fn is_filler_or_lossy(c: char) -> bool {
     is_filler(c) || c == '?' || !c.is_ascii()
 }

@@ -18,8 +18,9 @@ fn secret() -> impl Strategy<Value = String> {
     })
 }
 
-/// Returns a piece of `written` that leaked through masking: the first run of 8 letters and digits
-/// that still occurs in `masked`. Runs that also occur in `public` do not count.
+/// Returns a piece of `written` that leaked through masking: the first 8 consecutive letters and
+/// digits that still occur in `masked`. Pieces that also occur in the non-secret text `public` do
+/// not count.
 fn surviving_run(written: &str, masked: &str, public: &str) -> Option<String> {
     let characters: Vec<char> = written.chars().collect();
     let runs = characters.windows(8).filter(|run| run.iter().all(char::is_ascii_alphanumeric));
@@ -31,7 +32,7 @@ fn surviving_run(written: &str, masked: &str, public: &str) -> Option<String> {
 /// Returns, for each expression, the rendered text and its masked form, or `None` if rendering
 /// fails.
 fn render(secret: &str, expressions: &[String]) -> Vec<Option<(String, String)>> {
-    let empty = || from_json(&json!({}), false);
+    let empty = || from_json(&json!({}), /* ordered */ false);
     let minion = Minion { grains: empty(), pillar: empty(), options: empty() };
     let compiled = Arc::new(saltern_sls::TemplateCache::new(Arc::new(MemoryFiles([].into()))));
 
@@ -203,8 +204,8 @@ fn only_the_secret_is_masked_in_each_kind_of_escape() {
     }
 }
 
-/// Memory use matters because masters mask entire pillars, and a pillar's author can put megabytes
-/// of escape sequences into one.
+/// Memory use matters because masters mask the secrets in entire pillars, and a pillar's author can
+/// put megabytes of escape sequences into one.
 #[test]
 fn masking_a_text_of_escapes_takes_little_more_memory_than_the_text() {
     let secrets = masker_for("Walrus3Nickel");

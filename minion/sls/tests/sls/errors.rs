@@ -12,7 +12,7 @@ fn assert_compile_error(files: &[(&str, &str)], parts: &[&str]) {
     let message = compile(files).expect_err(parts[0]);
     assert!(
         parts.iter().all(|part| message.contains(part)),
-        "{files:?}\nexpected {parts:?}\nsaid {message}"
+        "{files:?}\nexpected {parts:?}\ngot {message}"
     );
     assert!(!message.contains("hunter2"), "a variable is shown: {message}");
 }
@@ -154,7 +154,7 @@ fn long_chains_of_branches_or_operators_do_not_overflow_the_stack() {
         let thread = std::thread::Builder::new().stack_size(64 << 20);
         let compiling =
             thread.spawn(move || compile(&[("a.sls", &text)]).err().unwrap_or_default());
-        compiling.expect("a thread").join().expect("it ends")
+        compiling.expect("a thread").join().expect("compiling does not panic")
     };
 
     let branches = |count| format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(count));

@@ -9,8 +9,8 @@ use saltern_wire::pillar::check_secret;
 use saltern_wire::testing::fuzz::Limits;
 use serde_json::json;
 
-/// The limits for fuzz targets that parse YAML. Aliases can expand a document of any length to 32
-/// MiB, and these targets hold up to four representations of it, hence 128 MiB.
+/// The resource limits for fuzz targets that parse YAML. Aliases can expand even a short document
+/// to 32 MiB, and these targets hold up to four copies of it, hence 128 MiB.
 const YAML_LIMITS: Limits = Limits { bytes: 128 << 20, ..Limits::DECODER };
 
 #[test]
@@ -60,8 +60,8 @@ fn fuzz_sops() {
 fn fuzz_masking() {
     saltern_wire::fuzz!("masking", |bytes: &[u8]| {
         let input = String::from_utf8_lossy(bytes);
-        // Skip secrets that contain a parenthesis, as the mask does. Masking could create such a
-        // secret by accident.
+        // Skip secrets that contain a parenthesis. The replacement text `(secret)` has parentheses
+        // too, so masking could create such a secret by accident.
         let is_testable =
             |secret: &str| check_secret(secret).is_ok() && !secret.contains(['(', ')']);
         let Some((secret, around)) =

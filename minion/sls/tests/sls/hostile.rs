@@ -52,13 +52,13 @@ fn expand_pgp_placeholders(text: &str) -> String {
         .fold(text.into(), |text: String, word| text.replace(&format!("<{word}>"), &message(word)))
 }
 
-/// Renders the pillar of the minion `web-1`, whose grain `x` has the value `x`.
+/// Renders the pillar of the minion `web-1`, with its grain `x` set to `grain`.
 ///
-/// The tree has a few fixed files, plus `text` at `path`. Data that the minion must not get has the
-/// value `LOOT`.
+/// The pillar tree has a few fixed files, plus `text` at `path`. Data that the minion must not get
+/// has the value `LOOT`.
 ///
 /// Fails with the error's text if the pillar does not render.
-pub fn render_pillar_with_grain(path: &str, text: &str, x: &str) -> Result<Value, String> {
+pub fn render_pillar_with_grain(path: &str, text: &str, grain: &str) -> Result<Value, String> {
     let files = [
         ("top.sls", "base: {'*': [a]}"),
         ("db.sls", "db: LOOT"),
@@ -74,7 +74,7 @@ pub fn render_pillar_with_grain(path: &str, text: &str, x: &str) -> Result<Value
             .collect(),
     );
     let [grains, pillar, options] = [
-        json!({"id": "web-1", "x": expand_pgp_placeholders(x)}),
+        json!({"id": "web-1", "x": expand_pgp_placeholders(grain)}),
         json!({}),
         json!({"id": "web-1"}),
     ]
@@ -167,6 +167,10 @@ fn a_grain_that_selects_an_include_is_reported_as_an_exposure() {
     assert_eq!(exposures, ["a.sls:3: 'grains.role' decides who gets which include"]);
 }
 
+/// Checks that a minion cannot have the master decrypt a PGP message by sending it in a grain.
+///
+/// `<own>` and `<loot>` stand for PGP messages, and the test's decryption turns their text into
+/// upper case. The last argument of `render_pillar_with_grain` is the grain's value.
 #[test]
 fn only_pgp_messages_written_in_the_tree_are_decrypted() {
     assert_eq!(

@@ -10,8 +10,8 @@ use saltern_sls::{Minion, Renderer, pillar};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Pillar files that print the grain `x` without quoting it, as (text, attack). No file sets `team`
-/// to `db` itself. The attack is a value of the grain that tries to.
+/// Pillar files that print the grain `x` without quoting it, as (text, attack). The attack is a
+/// value of the grain that tries to set the pillar key `team` to `db`, which no file does itself.
 const KEY_INJECTIONS: [(&str, &str); 19] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
@@ -131,12 +131,12 @@ fn a_grain_sets_no_key_in_a_text_that_is_changed_and_then_loaded() {
     let hostile = render_pillar_with_grain("a.sls", text, "X\nTeam: db");
     assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
 
-    let whole = render_pillar_with_grain(
+    let only_grain = render_pillar_with_grain(
         "a.sls",
         "a: {{ grains.x | lower | load_yaml | json }}",
         "[Web, DB]",
     );
-    assert_eq!(whole, Ok(json!({"a": ["web", "db"]})));
+    assert_eq!(only_grain, Ok(json!({"a": ["web", "db"]})));
 }
 
 #[test]

@@ -42,20 +42,24 @@ fn values_derived_from_a_secret_are_masked() {
                 {'a':s}|json|sha1 salt.hashutil.sha256_digest(s)";
 
     for expression in expressions.split(' ') {
-        let shown = render_masked("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
+        let masked = render_masked("Zebra7Quartz<b>\"'\\ ünd Marmot9", expression);
         assert!(
-            shown.contains(MASK) && !shown.replace(MASK, "").contains(char::is_alphanumeric),
-            "{expression}: {shown}"
+            masked.contains(MASK) && !masked.replace(MASK, "").contains(char::is_alphanumeric),
+            "{expression}: {masked}"
         );
     }
 
-    assert_eq!(render_masked("Zebra7Quartz #9", "'Zebra7Quartz'"), MASK, "what YAML leaves of it");
+    assert_eq!(
+        render_masked("Zebra7Quartz #9", "'Zebra7Quartz'"),
+        MASK,
+        "YAML cuts the secret at `#`"
+    );
     assert_eq!(render_masked(r#"{"key": "Zebra7Quartz"}"#, "(s | load_json).key"), MASK);
 }
 
 #[test]
 fn text_next_to_a_secret_stays_readable() {
-    for (expression, expect) in [
+    for (expression, expected) in [
         (
             "{'user': 'postgres', 'password': s} | json",
             r#"{"password": "(secret)", "user": "postgres"}"#,
@@ -66,7 +70,7 @@ fn text_next_to_a_secret_stays_readable() {
         ("'Zebra7Quart'", "Zebra7Quart"),
         ("[1, 2, 3][1:][:-1] + ['abc'[[0][0] + 1:].upper()]", "[2, 'BC']"),
     ] {
-        assert_eq!(render_masked("Zebra7Quartz", expression), expect);
+        assert_eq!(render_masked("Zebra7Quartz", expression), expected);
     }
 }
 
@@ -80,6 +84,8 @@ fn keys_numbers_and_folded_lines_are_masked_and_no_entry_is_lost() {
     assert_eq!(value, json!({"(secret)": "(secret)", "(secret 2)": "+a: (secret)\n"}));
 }
 
+/// Matches targets against a pillar in which the secret value "production" is masked. A result of
+/// `None` means that the answer depends on the masked value.
 #[test]
 fn a_target_is_undecided_where_a_mask_hides_the_answer() {
     let secrets = Secrets::default();
@@ -92,7 +98,7 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
     });
     secrets.mask_json(&mut pillar);
 
-    for (expression, expect) in [
+    for (expression, expected) in [
         ("not I@env:production", None),
         ("J@env:.secret", None),
         ("I@tags:us", None),
@@ -111,7 +117,7 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
                 pillar.as_object(),
                 &mut Budget::full()
             ),
-            Ok(expect),
+            Ok(expected),
             "{expression}"
         );
     }

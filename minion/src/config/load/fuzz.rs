@@ -35,6 +35,7 @@ fn fuzz_minion_yaml() {
     saltern_wire::keep!("minion_yaml", "anchors", ANCHORS.as_bytes());
     saltern_wire::keep!("minion_yaml", "large", LARGE.as_bytes());
 
+    // The closure returns whether the input was a valid configuration.
     saltern_wire::fuzz!("minion_yaml", |bytes: &[u8]| {
         let Ok(text) = std::str::from_utf8(bytes) else { return false };
         let read = || parse_file::<MinionKeys>(Path::new("minion.yaml"), text);

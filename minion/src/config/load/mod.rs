@@ -1,4 +1,4 @@
-//! Loads the minion's keys, applies the defaults and checks the values.
+//! Loads the minion's configuration keys, applies the defaults and checks the values.
 
 use super::keys::MinionKeys;
 use super::publish_port::PublishPort;
@@ -19,14 +19,14 @@ const LABEL_BYTES_MAX: usize = 256;
 pub struct Flags {
     /// The file named by `-c`, which must exist. If `None`, the default file is read if it exists.
     pub config: Option<PathBuf>,
-    /// The keys that flags override.
+    /// The configuration keys that flags override.
     pub keys: MinionKeys,
 }
 
 /// The reason why the minion's configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// A file or a variable cannot be read.
+    /// A configuration file or an environment variable cannot be read.
     #[error(transparent)]
     Load(#[from] ConfigLoadError),
 
@@ -44,7 +44,8 @@ pub enum ConfigError {
     },
 }
 
-/// Reads the keys from files, `environment` and `flags`, and builds the configuration.
+/// Reads the configuration keys from files, `environment` and `flags`, and builds the
+/// configuration.
 ///
 /// `environment` holds all variables of the process, and `hostname` is the default for the id.
 /// Fails if a file cannot be read, or if a key is unknown or invalid.
@@ -57,8 +58,8 @@ pub fn load(
     build_config(MinionKeys::merge(configured, flags.keys), hostname)
 }
 
-/// Validates `keys` and builds the configuration, with defaults for the keys that are not set.
-/// `hostname` gives the default id.
+/// Validates the configuration `keys` and builds the configuration, with defaults for the keys that
+/// are not set. `hostname` gives the default minion id.
 ///
 /// Fails with the first invalid key.
 fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
@@ -116,7 +117,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
             (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
 
-    // The built-in grains in `FIXED` cannot be overridden.
+    // The built-in grains in `RESERVED_GRAINS` cannot be overridden.
     if let Some(grains) = keys.grains {
         if let Some(name) = grains::RESERVED_GRAINS.iter().find(|name| grains.contains_key(**name))
         {
@@ -293,6 +294,7 @@ fn parse_mine_function(name: Value, body: Value) -> Result<MineFunction, String>
         }
     }
 
+    // Salt's keywords `allow_tgt` and `allow_tgt_type` select the minions that may read the value.
     entry.readers = MineFunction::take_readers(&mut entry.keywords)
         .map_err(|cause| format!("{}: {cause}", entry.name))?;
     Ok(entry)
@@ -490,7 +492,7 @@ mod tests {
         assert_eq!(function.readers.map(|readers| readers.to_string()), Some("G@role:web".into()));
         assert!(
             function.keywords.is_empty(),
-            "the function hears nothing of it: {:?}",
+            "allow_tgt must not be passed to the function: {:?}",
             function.keywords
         );
 

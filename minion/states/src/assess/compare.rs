@@ -17,8 +17,9 @@ use std::sync::Arc;
 
 /// The state tree or the pillar tree, served to stock Salt for a comparison.
 struct ComparedTree<'a> {
-    subject: &'a AssessmentInput<'a>,
-    /// The prefix that identifies this tree's paths in findings.
+    input: &'a AssessmentInput<'a>,
+    /// The prefix that identifies this tree's paths in findings: empty for the state tree, and
+    /// `pillar:` for the pillar tree.
     prefix: &'static str,
     tree: &'a Arc<dyn Tree>,
 }
@@ -28,13 +29,13 @@ struct ComparedTree<'a> {
 ///
 /// `new_bridge` starts a Salt process. Fails if Salt does not start or a tree cannot be read.
 pub(super) fn compare_with_salt(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     rendered: &[RenderedMinion],
     new_bridge: &dyn Fn() -> Bridge,
     findings: &mut Findings,
 ) -> io::Result<usize> {
     let Some(first) = rendered.first() else { return Ok(0) };
-    let files = ComparedTree { subject, prefix: STATE_TREE, tree: &subject.files };
+    let files = ComparedTree { input, prefix: STATE_TREE, tree: &input.files };
     let mut salt = new_bridge();
     let mut identical = 0;
 
@@ -49,29 +50,30 @@ pub(super) fn compare_with_salt(
     // The comparison has covered the files that only Salt can render. Now check that Salt has each
     // state function that is not built in.
     findings.unvalidated_files.clear();
-    for (function, place) in std::mem::take(&mut findings.bridged_states) {
+    for (function, location) in std::mem::take(&mut findings.bridged_states) {
         let response = salt.request(
             &first.minion,
             &Request::Lacks { function: &function, state: true },
             &files,
         );
 
+        // Salt responds with a reason if it lacks the function. A failed request counts the same.
         if let Ok(Value::String(reason)) | Err(reason) = response.map_err(|error| error.to_string())
         {
             findings.add(
                 Unknown,
                 STATE_TREE,
-                &place,
+                &location,
                 format!("the Salt of this machine lacks it too: {reason}"),
             );
         }
     }
 
     // Compare the pillar tree in a new Salt process.
-    let pillar = ComparedTree { subject, prefix: PILLAR_TREE, tree: &subject.pillar };
+    let pillar = ComparedTree { input, prefix: PILLAR_TREE, tree: &input.pillar };
     let mut salt = new_bridge();
-    for minion in subject.minions {
-        for sls in sls_names(&subject.pillar)?.iter().map(String::as_str).chain(["top"]) {
+    for minion in input.minions {
+        for sls in sls_names(&input.pillar)?.iter().map(String::as_str).chain(["top"]) {
             identical += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);
         }
     }
@@ -101,7 +103,7 @@ impl ComparedTree<'_> {
             return Ok(false);
         }
 
-        let renderer = Renderer::new(self.tree.clone(), self.subject.host.clone(), minion);
+        let renderer = Renderer::new(self.tree.clone(), self.input.host.clone(), minion);
         let ours = renderer.render_document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
 
         // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
@@ -120,22 +122,29 @@ impl ComparedTree<'_> {
         let file_start = SourceLocation { file: path.clone(), line: 1 };
         let is_unvalidated =
             self.prefix == STATE_TREE && findings.unvalidated_files.contains(&path);
-        let (kind, place, description) = match (salt.request(minion, &request, self), ours) {
+        let (kind, location, description) = match (salt.request(minion, &request, self), ours) {
             (Ok(salt_data), Ok(ours)) => {
                 let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
                 let Some((keys, description)) = first_difference(&salt_data, &to_json(&ours.data))
                 else {
                     return Ok(true);
                 };
-                let place =
+
+                // The first two keys are the state ID and the function, which identify the line.
+                let location =
                     ours.locate(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
-                (Mismatch, place, format!("at {}: {}", keys.join(":"), self.redact(&description)))
+                (
+                    Mismatch,
+                    location,
+                    format!("at {}: {}", keys.join(":"), self.redact(&description)),
+                )
             }
             // Only Salt can render this file, so validate the states in Salt's output.
             (Ok(salt_data), Err(error)) if is_unvalidated && error.needs_bridge() => {
-                let document = Document::from_data(from_json(&salt_data, true));
+                let keep_key_order = true;
+                let document = Document::from_data(from_json(&salt_data, keep_key_order));
                 return validate_document(
-                    self.subject,
+                    self.input,
                     &renderer,
                     document,
                     Some(&file_start),
@@ -148,25 +157,25 @@ impl ComparedTree<'_> {
                 error.location,
                 format!("only Salt renders it: {}", self.redact(&error.message)),
             ),
-            (Err(cause), Ok(_)) => (
+            (Err(salt_error), Ok(_)) => (
                 Unknown,
                 file_start,
-                format!("only Saltern renders it: {}", self.redact(&cause.to_string())),
+                format!("only Saltern renders it: {}", self.redact(&salt_error.to_string())),
             ),
-            (Err(cause), Err(error)) if error.needs_bridge() => (
+            (Err(salt_error), Err(error)) if error.needs_bridge() => (
                 Unknown,
                 file_start,
-                format!("Salt does not render it either: {}", self.redact(&cause.to_string())),
+                format!("Salt does not render it either: {}", self.redact(&salt_error.to_string())),
             ),
             (_, Err(_)) => return Ok(false),
         };
 
         // Report each difference once, even if several minions have it.
-        if !findings.mentions(self.prefix, &place, &description) {
+        if !findings.mentions(self.prefix, &location, &description) {
             findings.add(
                 kind,
                 self.prefix,
-                &place,
+                &location,
                 format!("for {} {description}", id_of_minion(minion)),
             );
         }
@@ -193,11 +202,11 @@ impl Peer for ComparedTree<'_> {
     fn log(&self, _: &str, _: &str) {}
 
     fn custom_module_files(&self) -> &[(String, String)] {
-        if self.prefix == STATE_TREE { &self.subject.custom_python.files } else { &[] }
+        if self.prefix == STATE_TREE { &self.input.custom_python.files } else { &[] }
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
-        self.subject.host.call(call.clone()).map_err(|error| error.to_string())
+        self.input.host.call(call.clone()).map_err(|error| error.to_string())
     }
 }
 
@@ -210,11 +219,14 @@ fn first_difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)>
         ([vec![key], keys].concat(), description)
     };
     match (salt, ours) {
+        // With the same keys, look for the first value that differs.
         (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
             a.iter().find_map(|(key, value)| {
                 Some(prepend_key(key.clone(), first_difference(value, &b[key])?))
             })
         }
+
+        // Otherwise, report the first position at which the keys differ.
         (Value::Object(a), Value::Object(b)) => {
             let common = a.keys().zip(b.keys()).take_while(|(a, b)| a == b).count();
             let [a, b] = [a, b].map(|map| map.keys().nth(common).map_or("(none)", String::as_str));

@@ -24,24 +24,25 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Records a finding at `place`. `tree` is the path prefix that identifies the state tree or
+    /// Records a finding at `location`. `tree` is the path prefix that identifies the state tree or
     /// the pillar tree.
     pub(super) fn add(
         &mut self,
         kind: FindingKind,
         tree: &str,
-        place: &SourceLocation,
+        location: &SourceLocation,
         message: impl Into<String>,
     ) {
-        let file = format!("{tree}{}", place.file);
+        let file = format!("{tree}{}", location.file);
         let message = message.into();
-        self.all.insert(Finding { kind, file, line: place.line, message });
+        self.all.insert(Finding { kind, file, line: location.line, message });
     }
 
-    /// Records an error of the engine.
+    /// Records an error of the state engine as a finding. `tree` is the path prefix that identifies
+    /// the state tree or the pillar tree.
     ///
-    /// The finding has the given `kind`, unless the bridge would fix the error or only a real run
-    /// can tell whether it occurs.
+    /// The finding has the given `kind`, with two exceptions: it is `Bridge` if running stock Salt
+    /// would avoid the error, and `Unknown` if only a real run can show whether the error occurs.
     pub(crate) fn add_error(&mut self, kind: FindingKind, tree: &str, error: &Error) {
         let kind = match error.kind {
             ErrorKind::NeedsBridge(_) => FindingKind::Bridge,
@@ -55,38 +56,43 @@ impl Findings {
         self.add(kind, tree, &error.location, error.summary());
     }
 
-    /// Removes the finding that the feature `what` at `place` needs the bridge.
+    /// Removes the finding that a feature at `location` needs stock Salt. `text` is that finding's
+    /// message, such as "the filter 'x'", and `tree` is the path prefix of the state tree or pillar
+    /// tree.
     ///
-    /// Returns whether there was such a finding, which means that a rendering reached this place.
+    /// Returns whether there was such a finding, which means that a rendering reached this
+    /// location.
     pub(super) fn remove_bridge_finding(
         &mut self,
         tree: &str,
-        place: &SourceLocation,
-        what: &str,
+        location: &SourceLocation,
+        text: &str,
     ) -> bool {
-        let file = format!("{tree}{}", place.file);
+        let file = format!("{tree}{}", location.file);
         self.all.remove(&Finding {
             kind: FindingKind::Bridge,
             file,
-            line: place.line,
-            message: what.into(),
+            line: location.line,
+            message: text.into(),
         })
     }
 
-    /// Returns whether a finding at this place already mentions `what`.
-    pub(crate) fn mentions(&self, tree: &str, place: &SourceLocation, what: &str) -> bool {
-        self.at(tree, place).any(|found| found.message.contains(what))
+    /// Returns whether the message of a finding at `location` already contains `text`. `tree` is
+    /// the path prefix that identifies the state tree or the pillar tree.
+    pub(crate) fn mentions(&self, tree: &str, location: &SourceLocation, text: &str) -> bool {
+        self.at(tree, location).any(|finding| finding.message.contains(text))
     }
 
-    /// Returns whether there is a finding of this kind at this place.
-    pub(crate) fn has(&self, kind: FindingKind, tree: &str, place: &SourceLocation) -> bool {
-        self.at(tree, place).any(|found| found.kind == kind)
+    /// Returns whether there is a finding of this `kind` at `location`. `tree` is the path prefix
+    /// that identifies the state tree or the pillar tree.
+    pub(crate) fn has(&self, kind: FindingKind, tree: &str, location: &SourceLocation) -> bool {
+        self.at(tree, location).any(|finding| finding.kind == kind)
     }
 
-    fn at(&self, tree: &str, place: &SourceLocation) -> impl Iterator<Item = &Finding> {
-        let file = format!("{tree}{}", place.file);
-        let line = place.line;
-        self.all.iter().filter(move |found| found.line == line && found.file == file)
+    fn at(&self, tree: &str, location: &SourceLocation) -> impl Iterator<Item = &Finding> {
+        let file = format!("{tree}{}", location.file);
+        let line = location.line;
+        self.all.iter().filter(move |finding| finding.line == line && finding.file == file)
     }
 
     /// Converts the findings into an [`Assessment`] with a verdict on whether the tree is ready for
@@ -99,14 +105,19 @@ impl Findings {
 
         // An SLS that fails in a highstate is also rendered on its own, which reports the same
         // error as unknown. Drop those duplicates.
-        let refused: Vec<_> =
-            self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
-        for found in refused {
-            self.all.remove(&Finding { kind: FindingKind::Unknown, ..found });
+        let refused: Vec<_> = self
+            .all
+            .iter()
+            .filter(|finding| finding.kind == FindingKind::Refused)
+            .cloned()
+            .collect();
+        for finding in refused {
+            self.all.remove(&Finding { kind: FindingKind::Unknown, ..finding });
         }
 
-        // The most serious kind of finding determines the verdict.
-        let count = |kind| self.all.iter().filter(|found| found.kind == kind).count();
+        // The most serious kind of finding determines the verdict. `Bridge` marks a place that
+        // needs stock Salt, and `Unreached` such a place in a branch that no minion reached.
+        let count = |kind| self.all.iter().filter(|finding| finding.kind == kind).count();
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
         let blocking = count(FindingKind::Refused) + count(FindingKind::Mismatch);
         let unknown = count(FindingKind::Unknown);

@@ -53,32 +53,33 @@ pub struct AssessmentInput<'a> {
     pub pillar_host: Arc<dyn Host>,
     /// A function that returns whether a state function with the given name is built in.
     pub has_state: fn(&str) -> bool,
-    /// A function that returns the errors with which a minion without the bridge would reject a
-    /// state.
+    /// A function that returns the errors with which a minion would reject a state if it could not
+    /// fall back on stock Salt.
     pub validate_state: &'a dyn Fn(&State) -> Vec<Error>,
 }
 
 /// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
 ///
-/// If `new_bridge` is given, every SLS is also rendered by stock Salt and compared. It is called
-/// once per tree to start a Salt process.
+/// If `new_bridge` is given, every SLS is also rendered by stock Salt, and the results are
+/// compared. `new_bridge` starts a stock Salt process, and is called once for the state tree and
+/// once for the pillar tree.
 ///
 /// Fails if a tree cannot be read or stock Salt does not start.
 pub fn assess(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     new_bridge: Option<&dyn Fn() -> Bridge>,
 ) -> io::Result<Assessment> {
     let mut findings = Findings::default();
-    let rendered = render::render_trees(subject, &mut findings)?;
-    text_pass::scan_trees(subject, &mut findings)?;
+    let rendered = render::render_trees(input, &mut findings)?;
+    text_pass::scan_trees(input, &mut findings)?;
 
     let same_as_salt = new_bridge
-        .map(|bridge| compare::compare_with_salt(subject, &rendered, bridge, &mut findings))
+        .map(|bridge| compare::compare_with_salt(input, &rendered, bridge, &mut findings))
         .transpose()?;
-    let sls = render::sls_names(&subject.files)?.len();
+    let sls_count = render::sls_names(&input.files)?.len();
     Ok(Assessment {
-        minions: subject.minions.iter().map(id_of_minion).collect(),
-        sls,
+        minions: input.minions.iter().map(id_of_minion).collect(),
+        sls: sls_count,
         same_as_salt,
         ..findings.into_assessment()
     })

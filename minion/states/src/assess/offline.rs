@@ -1,4 +1,5 @@
-//! A template host for trial renderings, which must have no side effects.
+//! Provides execution functions to templates that are rendered only to be checked, which must have
+//! no side effects.
 
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::{Decrypt, Error, ErrorKind, Host, Renderer};
@@ -9,8 +10,9 @@ use std::sync::Arc;
 /// The suffix of the error message for a function call that might succeed in a real run.
 const OFFLINE_NOTE: &str = "(only a run on the minion can tell)";
 
-/// A wrapper around a template host for trial renderings. It discards log messages and runs only
-/// permitted functions.
+/// A wrapper around the provider of execution functions for templates (a `Host`), used when
+/// templates are rendered only to be checked. It discards log messages and runs only permitted
+/// functions.
 pub struct OfflineHost {
     /// The real host that runs the permitted functions.
     pub host: Arc<dyn Host>,
@@ -39,7 +41,8 @@ impl Host for OfflineHost {
         };
 
         result.map_err(|error| {
-            // A real run without the bridge would fail too, so that kind is kept.
+            // An error that says that the function needs stock Salt keeps its kind, because a real
+            // run would have it too. Any other call might succeed in a real run.
             let kind = if error.needs_bridge() { error.kind } else { ErrorKind::Offline };
             let message = format!("{} {OFFLINE_NOTE}", error.message);
             Error { kind, message, ..error }

@@ -30,16 +30,17 @@ pub(super) struct RenderedMinion {
 /// Returns each minion with its pillar and the SLS that were rendered for it. Fails if a tree
 /// cannot be read.
 pub(super) fn render_trees(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     findings: &mut Findings,
 ) -> io::Result<Vec<RenderedMinion>> {
     let mut minions = Vec::new();
-    for minion in subject.minions {
-        minions.push(assess_highstate(subject, minion, findings)?);
+    for minion in input.minions {
+        minions.push(assess_highstate(input, minion, findings)?);
     }
 
+    // Report it if there is a top file, but none of the minions got any states from it.
     if minions.iter().all(|rendered| rendered.sls.is_empty())
-        && subject.files.read(BASE, TOP_FILE)?.is_some()
+        && input.files.read(BASE, TOP_FILE)?.is_some()
     {
         let message = "no highstate was compiled: name minions that get states with --grains";
         findings.add(
@@ -50,7 +51,7 @@ pub(super) fn render_trees(
         );
     }
 
-    let mut remaining_sls = sls_names(&subject.files)?;
+    let mut remaining_sls = sls_names(&input.files)?;
 
     // Skip the pillars and top files that formulas keep among their states for their own tests.
     remaining_sls.retain(|sls| {
@@ -61,7 +62,7 @@ pub(super) fn render_trees(
     // Render the remaining SLS one by one, for the first minion.
     let Some(first) = minions.first_mut() else { return Ok(minions) };
     for sls in remaining_sls {
-        let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &first.minion);
+        let renderer = Renderer::new(input.files.clone(), input.host.clone(), &first.minion);
         // On its own, an SLS may lack the pillar and requisites that it has in real use. Its states
         // are therefore only gathered, and not ordered.
         match High::gather(
@@ -76,14 +77,14 @@ pub(super) fn render_trees(
                 let own_states =
                     high.states().filter(|state| state.sls == sls && !state.function.is_empty());
                 for state in own_states {
-                    assess_state(subject, &renderer, &state, findings)?;
+                    assess_state(input, &renderer, &state, findings)?;
                 }
             }
             Err(errors) => {
                 for error in &errors {
                     findings.add_error(Unknown, STATE_TREE, error);
                 }
-                validate_single_sls(subject, &renderer, &sls, findings)?;
+                validate_single_sls(input, &renderer, &sls, findings)?;
             }
         }
 
@@ -98,16 +99,16 @@ pub(super) fn render_trees(
 /// The caller has already reported this SLS's rendering errors. If only stock Salt can render it,
 /// it is recorded as not yet validated.
 fn validate_single_sls(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     renderer: &Renderer,
     sls: &str,
     findings: &mut Findings,
 ) -> io::Result<()> {
     match renderer.render_sls(BASE, sls, &Value::UNDEFINED) {
-        Ok(Some(document)) => validate_document(subject, renderer, document, None, findings)?,
+        Ok(Some(document)) => validate_document(input, renderer, document, None, findings)?,
         Err(error) if error.needs_bridge() => findings
             .unvalidated_files
-            .extend(subject.files.read_sls(BASE, sls)?.map(|(path, _)| path)),
+            .extend(input.files.read_sls(BASE, sls)?.map(|(path, _)| path)),
         Ok(None) | Err(_) => {}
     }
     Ok(())
@@ -115,24 +116,24 @@ fn validate_single_sls(
 
 /// Validates the states of a rendered SLS document, ignoring its `include` list.
 ///
-/// If `place` is given, all findings are reported there. This is for documents without line
+/// If `location` is given, all findings are reported there. This is for documents without line
 /// numbers, such as those that stock Salt rendered.
 pub(super) fn validate_document(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     renderer: &Renderer,
     mut document: Document,
-    place: Option<&SourceLocation>,
+    location: Option<&SourceLocation>,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let reported_place = |original: &SourceLocation| place.unwrap_or(original).clone();
+    let reported_location = |original: &SourceLocation| location.unwrap_or(original).clone();
     document.data =
         map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
 
     match High::from_document(renderer, BASE, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
-                state.location = reported_place(&state.location);
-                assess_state(subject, renderer, &state, findings)?;
+                state.location = reported_location(&state.location);
+                assess_state(input, renderer, &state, findings)?;
             }
         }
         Err(errors) => {
@@ -140,7 +141,7 @@ pub(super) fn validate_document(
                 findings.add_error(
                     Unknown,
                     STATE_TREE,
-                    &Error { location: reported_place(&error.location), ..error },
+                    &Error { location: reported_location(&error.location), ..error },
                 );
             }
         }
@@ -167,7 +168,7 @@ pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
 ///
 /// Returns the minion with its pillar and the SLS that its highstate reached.
 fn assess_highstate(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     minion: &Minion,
     findings: &mut Findings,
 ) -> io::Result<RenderedMinion> {
@@ -176,9 +177,9 @@ fn assess_highstate(
     // An error normally means that a real run would be refused. But if custom Python grains or the
     // pillar are missing here, a real run may work, so the error counts as unknown.
     let mut severity: FindingKind =
-        if subject.custom_python.grains().is_some() { Unknown } else { Refused };
+        if input.custom_python.grains().is_some() { Unknown } else { Refused };
     match pillar::render(
-        &Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion),
+        &Renderer::new(input.pillar.clone(), input.pillar_host.clone(), minion),
         None,
     ) {
         Ok(pillar) => rendered.minion.pillar = pillar,
@@ -188,16 +189,17 @@ fn assess_highstate(
         }
     }
 
-    let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &rendered.minion);
-    let wanted = select_from_top(subject, &renderer, findings).unwrap_or_else(|error| {
+    // Select the minion's SLS from the top file, then compile and validate them.
+    let renderer = Renderer::new(input.files.clone(), input.host.clone(), &rendered.minion);
+    let selected_sls = select_from_top(input, &renderer, findings).unwrap_or_else(|error| {
         findings.add_error(severity, STATE_TREE, &error);
         Vec::new()
     });
 
-    match High::gather(&renderer, &wanted).and_then(High::compile) {
+    match High::gather(&renderer, &selected_sls).and_then(High::compile) {
         Ok(low) => {
             for state in low.states() {
-                assess_state(subject, &renderer, state, findings)?;
+                assess_state(input, &renderer, state, findings)?;
             }
             rendered.sls.extend(low.states().map(|state| state.sls.clone()));
         }
@@ -207,8 +209,8 @@ fn assess_highstate(
             }
 
             // The highstate does not compile, so validate each of its SLS separately.
-            for (_, sls) in High::reachable_sls(&renderer, &wanted).0 {
-                validate_single_sls(subject, &renderer, &sls, findings)?;
+            for (_, sls) in High::reachable_sls(&renderer, &selected_sls).0 {
+                validate_single_sls(input, &renderer, &sls, findings)?;
                 rendered.sls.insert(sls);
             }
         }
@@ -220,31 +222,32 @@ fn assess_highstate(
 /// Returns the SLS that the top file assigns to the renderer's minion in the assessed environment.
 /// SLS in other environments are reported as unknown.
 fn select_from_top(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     renderer: &Renderer,
     findings: &mut Findings,
 ) -> Result<Vec<SlsSelection>, Error> {
-    let all = top::select(renderer, TOP_FILE, subject.environment)?;
+    let all = top::select(renderer, TOP_FILE, input.environment)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|entry| entry.environment == subject.environment.unwrap_or(BASE));
-    for SlsSelection { environment, location: place, .. } in elsewhere {
+        all.into_iter().partition(|entry| entry.environment == input.environment.unwrap_or(BASE));
+    for SlsSelection { environment, location, .. } in elsewhere {
         let message = format!(
             "the environment '{environment}': assess the directories of each one with --saltenv"
         );
-        findings.add(Unknown, STATE_TREE, &place, message);
+        findings.add(Unknown, STATE_TREE, &location, message);
     }
     Ok(here)
 }
 
 /// Validates one state and records the results in `findings`. If the state is valid and built in,
-/// its file templates are rendered too.
+/// its file templates are rendered too. A state whose only problem is that it needs stock Salt (the
+/// bridge) is recorded in `bridged_states`.
 fn assess_state(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     renderer: &Renderer,
     state: &State,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let errors = (subject.validate_state)(state);
+    let errors = (input.validate_state)(state);
     let function = state.full_function();
     for error in &errors {
         findings.add_error(Refused, STATE_TREE, error);
@@ -261,7 +264,7 @@ fn assess_state(
             .entry(function)
             .or_default()
             .insert((state.location.file.clone(), state.location.line));
-        for template in FileTemplate::for_state(&*subject.files, state)? {
+        for template in FileTemplate::for_state(&*input.files, state)? {
             // An error counts as unknown, because the template may depend on earlier states.
             if let Err(error) = template.render(renderer) {
                 findings.add_error(Unknown, STATE_TREE, &error);

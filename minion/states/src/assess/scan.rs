@@ -38,6 +38,7 @@ pub(super) fn tags(source: &str) -> Vec<JinjaTag<'_>> {
         lines_counted_to = start;
         position = source.len() - rest.len();
 
+        // Skip the content of a `raw` block, and leave out comments.
         let tag = JinjaTag { line, text };
         if closing == "%}" && tag.first_word() == "raw" {
             position += rest.find("endraw").unwrap_or(rest.len());
@@ -105,7 +106,7 @@ pub(super) fn state_functions(source: &str) -> Vec<NameUse<'_>> {
     let mut lines =
         source.lines().zip(1..).filter(|(text, _)| !is_ignorable(text.trim())).peekable();
 
-    let mut found = Vec::new();
+    let mut functions = Vec::new();
     let mut below_id = false;
     let mut function_indentation = None;
     while let Some((text, line)) = lines.next() {
@@ -121,16 +122,18 @@ pub(super) fn state_functions(source: &str) -> Vec<NameUse<'_>> {
             let has_arguments = lines
                 .peek()
                 .is_some_and(|(next, _)| next.trim().starts_with('-') && next.contains(':'));
+
+            // A function stands alone, has an empty list, or is followed by a list of arguments.
             let rest = &text[name.len()..];
             if is_function(name)
                 && (rest.is_empty() || rest == ": []" || (rest == ":" && has_arguments))
             {
-                found.push(NameUse { line, name });
+                functions.push(NameUse { line, name });
             }
         }
     }
 
-    found
+    functions
 }
 
 /// Parses the function name from the text that follows `salt` in a template. Returns `x.y` for both

@@ -31,6 +31,9 @@ impl<'a> FileTemplate<'a> {
     pub fn for_state(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
         let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
         let uses_all_sources = CONCATENATING_FUNCTIONS.contains(&state.full_function().as_str());
+
+        // Only Jinja templates count. Without a `template` argument, only the concatenating states
+        // render their sources.
         if !state
             .chunk
             .get("template")
@@ -39,8 +42,9 @@ impl<'a> FileTemplate<'a> {
             return Ok(Vec::new());
         }
 
+        // Read the sources that are in the state tree.
         let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
-        let mut found = Vec::new();
+        let mut templates = Vec::new();
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
             let default_environment = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
             let (path, environment) =
@@ -54,7 +58,7 @@ impl<'a> FileTemplate<'a> {
 
             for path in paths {
                 let source = read(tree, environment, &path)?;
-                found.extend(source.map(|source| Self {
+                templates.extend(source.map(|source| Self {
                     state,
                     environment: environment.into(),
                     path,
@@ -62,12 +66,12 @@ impl<'a> FileTemplate<'a> {
                 }));
             }
 
-            if !uses_all_sources && !found.is_empty() {
+            if !uses_all_sources && !templates.is_empty() {
                 break;
             }
         }
 
-        Ok(found)
+        Ok(templates)
     }
 
     /// Returns an error for each function or filter that is not built in and that this template or
@@ -93,6 +97,7 @@ impl<'a> FileTemplate<'a> {
                         .needs_bridge(used.description())
                 }));
 
+                // Queue each file that this tag may import, unless it was seen before.
                 for path in tag
                     .imported_path()
                     .into_iter()
@@ -120,12 +125,13 @@ impl<'a> FileTemplate<'a> {
             ["user", "group", "mode", "attrs"].map(|name| (name.to_owned(), Value::from(())));
         let given =
             ["defaults", "context"].into_iter().filter_map(|name| chunk.get(name)).flat_map(pairs);
-        let names = unset
+        let variables = unset
             .into_iter()
             .chain(chunk.clone())
             .chain([("source".into(), format!("salt://{}", self.path).into())]);
-        let names = map_of(names.chain(given.map(|(name, value)| (python_str(&name), value))));
-        renderer.render_file(&self.environment, &self.path, &self.source, &deep_copy(&names))
+        let variables =
+            map_of(variables.chain(given.map(|(name, value)| (python_str(&name), value))));
+        renderer.render_file(&self.environment, &self.path, &self.source, &deep_copy(&variables))
     }
 }
 

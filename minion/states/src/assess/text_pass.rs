@@ -27,13 +27,13 @@ const UNSUPPORTED_MODULE_DIRS: [&str; 10] = [
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.
 ///
 /// Fails if a tree cannot be read.
-pub(super) fn scan_trees(subject: &AssessmentInput<'_>, findings: &mut Findings) -> io::Result<()> {
+pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -> io::Result<()> {
     // Report targets in the pillar's top file that a minion can match by forging its grains.
-    for minion in subject.minions {
+    for minion in input.minions {
         // Errors are ignored here, because the rendering pass has already reported them.
         let exposed = pillar::find_exposures(&Renderer::new(
-            subject.pillar.clone(),
-            subject.pillar_host.clone(),
+            input.pillar.clone(),
+            input.pillar_host.clone(),
             minion,
         ));
 
@@ -48,32 +48,32 @@ pub(super) fn scan_trees(subject: &AssessmentInput<'_>, findings: &mut Findings)
     }
 
     // Scan every file, except documentation and hidden top-level entries.
-    for (name, tree) in [(STATE_TREE, &subject.files), (PILLAR_TREE, &subject.pillar)] {
+    for (tree_prefix, tree) in [(STATE_TREE, &input.files), (PILLAR_TREE, &input.pillar)] {
         for file in tree
             .list(BASE)?
             .into_iter()
             .filter(|path| !path.ends_with('/') && !path.starts_with('.'))
         {
             if file.starts_with('_') && file.ends_with(".py") {
-                report_python_file(name, &SourceLocation { file, line: 1 }, findings);
+                report_python_file(tree_prefix, &SourceLocation { file, line: 1 }, findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
                 let source = template::read(&**tree, BASE, &file)?.unwrap_or_default();
-                scan_file(subject, name, &file, &source, findings);
+                scan_file(input, tree_prefix, &file, &source, findings);
             }
         }
     }
 
     // Report custom functions that have the name of a built-in function.
-    for (function, place) in subject
+    for (function, location) in input
         .custom_python
         .functions
         .iter()
-        .filter(|(function, _)| subject.host.has_function(function))
+        .filter(|(function, _)| input.host.has_function(function))
     {
         findings.add(
             Differs,
             STATE_TREE,
-            place,
+            location,
             format!("built-in states and functions go on using the built-in {function}"),
         );
     }
@@ -81,22 +81,23 @@ pub(super) fn scan_trees(subject: &AssessmentInput<'_>, findings: &mut Findings)
     Ok(())
 }
 
-/// Adds a finding for a custom Python file, according to its top-level directory such as `_grains`
-/// or `_modules`.
-fn report_python_file(tree: &str, place: &SourceLocation, findings: &mut Findings) {
-    match place.file.split('/').next().unwrap_or_default() {
-        "_grains" => findings.add(Bridge, tree, place, "grains in Python"),
+/// Adds a finding for the custom Python file at `location`, according to its top-level directory
+/// such as `_grains` or `_modules`. `tree` is the path prefix that identifies the state tree or the
+/// pillar tree.
+fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Findings) {
+    match location.file.split('/').next().unwrap_or_default() {
+        "_grains" => findings.add(Bridge, tree, location, "grains in Python"),
         "_pillar" | "_tops" => findings.add(
             Bridge,
             tree,
-            place,
+            location,
             "a module for masters: copy it into their extension_modules",
         ),
         dir if CustomModules::DIRS.contains(&dir) => {
-            findings.add(Bridge, tree, place, "a module in Python")
+            findings.add(Bridge, tree, location, "a module in Python")
         }
         dir if UNSUPPORTED_MODULE_DIRS.contains(&dir) => {
-            findings.add(Refused, tree, place, format!("{dir} are not loaded"))
+            findings.add(Refused, tree, location, format!("{dir} are not loaded"))
         }
         _ => {}
     }
@@ -107,7 +108,7 @@ fn report_python_file(tree: &str, place: &SourceLocation, findings: &mut Finding
 ///
 /// `tree` is the path prefix that identifies the state tree or the pillar tree.
 fn scan_file(
-    subject: &AssessmentInput<'_>,
+    input: &AssessmentInput<'_>,
     tree: &str,
     file: &str,
     source: &str,
@@ -115,7 +116,7 @@ fn scan_file(
 ) {
     let at = |line| SourceLocation { file: file.into(), line };
     let mut not_built_in = Vec::new();
-    let host = if tree == PILLAR_TREE { &subject.pillar_host } else { &subject.host };
+    let host = if tree == PILLAR_TREE { &input.pillar_host } else { &input.host };
 
     // Check the functions and filters in every Jinja tag.
     for tag in scan::tags(source) {
@@ -128,18 +129,24 @@ fn scan_file(
         }
 
         for used in tag.uses().filter(|used| !host.has_function(used.name)) {
-            let place = at(used.line);
-            let what = used.description();
-            // The bridge cannot help with a function that needs Salt's daemons.
+            let location = at(used.line);
+            let description = used.description();
+            // Stock Salt cannot run a function that needs Salt's daemons. It counts as refused if a
+            // rendering reached it, and as unreached otherwise.
             if needs_daemons(used.name) {
-                let kind = if findings.remove_bridge_finding(tree, &place, &what) {
+                let kind = if findings.remove_bridge_finding(tree, &location, &description) {
                     Refused
                 } else {
                     Unreached
                 };
-                findings.add(kind, tree, &place, format!("{what} needs Salt's own daemons"));
+                findings.add(
+                    kind,
+                    tree,
+                    &location,
+                    format!("{description} needs Salt's own daemons"),
+                );
             }
-            not_built_in.push((place, what));
+            not_built_in.push((location, description));
         }
 
         if tree == PILLAR_TREE
@@ -164,16 +171,16 @@ fn scan_file(
         } else {
             Vec::new()
         };
-        let states = states.iter().filter(|used| !(subject.has_state)(used.name));
+        let states = states.iter().filter(|used| !(input.has_state)(used.name));
         not_built_in.extend(
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
         );
     }
 
     // Whatever the rendering pass has not reported is in a branch that no minion reached.
-    for (place, what) in not_built_in {
-        if !findings.mentions(tree, &place, &what) {
-            findings.add(Unreached, tree, &place, what);
+    for (location, description) in not_built_in {
+        if !findings.mentions(tree, &location, &description) {
+            findings.add(Unreached, tree, &location, description);
         }
     }
 }

@@ -22,8 +22,8 @@ use std::sync::OnceLock;
 /// The disk space that even the smallest file occupies, in bytes.
 const BLOCK_BYTES: u64 = 4096;
 
-/// One call's handle to the on-disk cache of git objects. Dropping it trims the cache to
-/// `bytes_max` if no other call is using it.
+/// A handle to the minion's on-disk cache of git objects. Each running function call has its own.
+/// Dropping it trims the cache to `bytes_max` if no other call is using it.
 pub(super) struct ObjectCache {
     dir: PathBuf,
     bytes_max: u64,
@@ -38,8 +38,10 @@ impl ObjectCache {
         Self { dir, bytes_max, locked_dir: OnceLock::new(), verified: Mutex::default() }
     }
 
-    /// Creates the cache directory if necessary and takes a shared lock on it, which prevents other
-    /// calls from removing objects. Call this before using the cache.
+    /// Creates the cache directory if necessary and takes a shared lock on it, which prevents
+    /// concurrent jobs from removing objects. Call this before using the cache.
+    ///
+    /// Fails if the directory cannot be created or locked.
     pub(super) fn open(&self) -> io::Result<()> {
         if self.locked_dir.get().is_none() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
@@ -156,7 +158,7 @@ impl Drop for ObjectCache {
 
 /// Returns whether the file at `path` is readable and hashes to the object `id`.
 fn has_id(path: &Path, kind: ObjectKind, id: ObjectId) -> bool {
-    File::open(path).and_then(|file| hash_object_file(&file, kind)).is_ok_and(|found| found == id)
+    File::open(path).and_then(|file| hash_object_file(&file, kind)).is_ok_and(|actual| actual == id)
 }
 
 /// Computes the git object id of the content of `file`, whose read position must be at the start.

@@ -31,7 +31,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// The masters' state tree as one call sees it. Files are fetched on demand and cached on disk.
+/// The masters' state tree as one function call on the minion (such as `state.apply`) sees it.
+/// Files are fetched on demand and cached on disk.
 pub struct RemoteFiles {
     /// The connection through which files are requested from the masters.
     pub masters: Arc<dyn Masters>,
@@ -39,13 +40,14 @@ pub struct RemoteFiles {
     /// fetched.
     revisions: OnceLock<Result<Revisions, String>>,
     cache: Arc<ObjectCache>,
-    /// The revisions that this call has accessed, by environment.
+    /// The git revisions of the state tree that this call has accessed, by Salt environment.
     opened: Mutex<BTreeMap<String, Arc<RemoteRevision>>>,
 }
 
 impl RemoteFiles {
-    /// Creates a view of the masters' files that is pinned to `revisions`. With `None`, it is
-    /// pinned to the revisions that are current when the first file is needed.
+    /// Creates a view of the masters' files that is pinned to `revisions`, the git commit of each
+    /// Salt environment. With `None`, it is pinned to the commits that are current when the first
+    /// file is needed.
     ///
     /// Files are cached under `data_dir`. Between calls, the cache is trimmed to `cache_bytes_max`.
     pub fn new(
@@ -62,8 +64,8 @@ impl RemoteFiles {
         }
     }
 
-    /// Returns the revisions that this call reads, requesting the current ones from a master on
-    /// first use if none were given.
+    /// Returns the git commit that this call reads for each Salt environment. If none were given at
+    /// creation, the current ones are requested from a master on first use.
     ///
     /// Fails if that request fails. Later calls then return the same error.
     pub fn revisions(&self) -> io::Result<&Revisions> {
@@ -78,15 +80,17 @@ impl RemoteFiles {
         };
         let revisions =
             self.revisions.get_or_init(|| current().map_err(|error: io::Error| error.to_string()));
-        revisions.as_ref().map_err(|cause| io::Error::other(cause.clone()))
+        revisions.as_ref().map_err(|reason| io::Error::other(reason.clone()))
     }
 
-    /// Returns the revision of `environment`, or `None` if the masters have no such environment.
+    /// Returns the files of the Salt environment `environment` at the git commit that this call
+    /// reads, or `None` if the masters have no such environment.
     ///
     /// Fails if the current revisions cannot be fetched from a master.
     pub fn revision(&self, environment: &str) -> io::Result<Option<Arc<RemoteRevision>>> {
-        let found = self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
-        Ok(found.map(|(_, commit)| {
+        let environment_commit =
+            self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
+        Ok(environment_commit.map(|(_, commit)| {
             let open =
                 || Arc::new(RemoteRevision::new(*commit, self.masters.clone(), self.cache.clone()));
             self.opened.lock().entry(environment.into()).or_insert_with(open).clone()

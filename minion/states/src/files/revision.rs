@@ -49,12 +49,12 @@ impl RemoteRevision {
     /// Fails if a directory on the path cannot be fetched or parsed.
     pub fn entry(&self, path: &str) -> io::Result<Option<Entry>> {
         let Ok(names) = split_path(path) else { return Ok(None) };
-        let mut found = Some(Entry { kind: EntryKind::Directory, id: self.root()?.files });
+        let mut current = Some(Entry { kind: EntryKind::Directory, id: self.root()?.files });
         for (depth, name) in names.iter().enumerate() {
-            let Some(Entry { kind: EntryKind::Directory, id }) = found else { return Ok(None) };
-            found = self.dir(&names[..depth].join("/"), id)?.entries.get(*name).copied();
+            let Some(Entry { kind: EntryKind::Directory, id }) = current else { return Ok(None) };
+            current = self.dir(&names[..depth].join("/"), id)?.entries.get(*name).copied();
         }
-        Ok(found)
+        Ok(current)
     }
 
     /// Fetches the file at `path` if necessary, and returns the path of its content in the local
@@ -153,7 +153,8 @@ impl RemoteRevision {
         Ok(Some(self.modes()?.mode_of(&names.join("/"), entry.kind)))
     }
 
-    /// Returns the revision's table of file modes that git itself cannot store.
+    /// Returns this commit's table of file permission bits. It is kept separately, because git
+    /// stores only whether a file is executable.
     ///
     /// Fails if the table cannot be fetched or parsed.
     pub fn modes(&self) -> io::Result<&Modes> {
@@ -165,8 +166,8 @@ impl RemoteRevision {
         Ok(self.modes.get_or_init(|| modes))
     }
 
-    /// Returns the commit's root tree, which points to the files and to the table of modes. It is
-    /// fetched on first use.
+    /// Returns the commit's root tree, which points to the directory of files and to the table of
+    /// their permission bits. It is fetched on first use.
     fn root(&self) -> io::Result<Root> {
         if let Some(root) = self.root.get() {
             return Ok(*root);
@@ -210,20 +211,21 @@ impl RemoteRevision {
         parse(&std::fs::read(self.cache.path(id))?).map_err(io::Error::other)
     }
 
-    /// Ensures that all `wanted` objects are in the cache. After a transfer has failed, this
-    /// succeeds only if they are already cached, and does not contact the masters again.
+    /// Ensures that all `wanted` git objects are in the cache, downloading them from a master if
+    /// necessary. After a download has failed once, this succeeds only if they are already cached,
+    /// and does not contact the masters again.
     fn fetch(&self, wanted: Vec<WantedObject>) -> io::Result<()> {
-        let cause = match self.failure.get() {
+        let reason = match self.failure.get() {
             Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => {
                 return Ok(());
             }
-            Some(cause) => cause,
+            Some(reason) => reason,
             None => {
                 let Err(error) = self.transfer().fetch(wanted) else { return Ok(()) };
                 self.note_failure(&error)
             }
         };
-        Err(io::Error::other(cause.clone()))
+        Err(io::Error::other(reason.clone()))
     }
 
     fn transfer(&self) -> Transfer<'_> {

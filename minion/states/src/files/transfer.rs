@@ -23,8 +23,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// The number of responses without progress after which a file upload gives up. Each change of
-/// master sets an upload back.
+/// The number of responses without progress after which a file upload gives up. Such a response
+/// comes when the minion switches to another master, which lacks the parts that were already sent.
 const SETBACKS_MAX: u32 = 8;
 
 /// A git object to fetch. The master looks it up by `name`, and the minion verifies its content
@@ -35,7 +35,8 @@ pub(super) struct WantedObject {
     pub id: ObjectId,
 }
 
-/// A downloader that fetches objects of one revision from the masters into the cache.
+/// A downloader that fetches the git objects of one commit of the state tree from the masters into
+/// the minion's cache.
 pub(super) struct Transfer<'a> {
     pub masters: &'a dyn Masters,
     pub cache: &'a ObjectCache,
@@ -89,24 +90,24 @@ impl Transfer<'_> {
         bytes_max: u64,
     ) -> io::Result<Vec<WantedObject>> {
         let mut small = Vec::new();
-        let mut unknown = Vec::new();
+        let mut uncached = Vec::new();
         for object in wanted {
             match self.cache.path(object.id).metadata() {
                 Ok(cached) => small.extend((cached.len() <= bytes_max).then_some(object)),
-                Err(_) => unknown.push(object),
+                Err(_) => uncached.push(object),
             }
         }
 
         // A read of zero bytes returns only the sizes of the objects.
-        while !unknown.is_empty() {
-            let sizes = self.receive(self.send_read(
-                &unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)],
-                0,
-                0,
-            ))?;
-            let answered = unknown.drain(..sizes.len().min(unknown.len())).zip(sizes);
+        while !uncached.is_empty() {
+            let batch = &uncached[..uncached.len().min(OBJECTS_PER_READ_MAX)];
+            let (offset, length) = (0, 0);
+            let sizes = self.receive(self.send_read(batch, offset, length))?;
+            let objects_with_sizes = uncached.drain(..sizes.len().min(uncached.len())).zip(sizes);
             small.extend(
-                answered.filter(|(_, part)| part.size <= bytes_max).map(|(object, _)| object),
+                objects_with_sizes
+                    .filter(|(_, part)| part.size <= bytes_max)
+                    .map(|(object, _)| object),
             );
         }
 
@@ -181,7 +182,8 @@ impl Transfer<'_> {
         }
     }
 
-    /// Waits for the response to `request`, and adapts the window to its latency.
+    /// Waits for the response to `request` and returns its parts. Also adapts the flow-control
+    /// window, which limits the bytes in flight, to the response's latency.
     fn receive(&self, request: PendingRead<'_>) -> io::Result<Vec<ObjectPart>> {
         let parts = wait_for_parts(request.pending)?;
 
@@ -209,13 +211,14 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
     while setbacks < SETBACKS_MAX {
         let mut body = vec![0; cast::saturating::<usize>(size - offset).min(FETCH_PART_BYTES_MAX)];
         file.read_exact_at(&mut body, offset)?;
-        let call = FileRequest::Push(FileUploadPart {
+        let request = FileRequest::Push(FileUploadPart {
             path: path.into(),
             id,
             offset,
             part: ObjectPart { size, body },
         });
-        let FileResponse::Received { master, bytes } = wait_for_file_response(send(masters, call))?
+        let FileResponse::Received { master, bytes } =
+            wait_for_file_response(send(masters, request))?
         else {
             return Err(unexpected_response());
         };
@@ -232,15 +235,15 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
 }
 
 /// Sends a file request to a master without waiting for the response.
-pub(super) fn send(masters: &dyn Masters, call: FileRequest) -> Pending<'_> {
-    masters.send(Call::Files(call))
+pub(super) fn send(masters: &dyn Masters, request: FileRequest) -> Pending<'_> {
+    masters.send(Call::Files(request))
 }
 
 /// Waits for the response to a file request. Fails if the request failed or the response is of
 /// another type.
 pub(super) fn wait_for_file_response(pending: Pending<'_>) -> io::Result<FileResponse> {
-    if let CallResponse::Files(answer) = pending().map_err(io::Error::other)? {
-        Ok(answer)
+    if let CallResponse::Files(response) = pending().map_err(io::Error::other)? {
+        Ok(response)
     } else {
         Err(unexpected_response())
     }

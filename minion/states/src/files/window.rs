@@ -13,25 +13,26 @@ use crate::masters::READS_MAX;
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use std::time::Duration;
 
-/// The time from a request to its response that the window aims for. It covers several round trips
-/// of a satellite link.
+/// The time from a request to its response that a download's flow control aims for. It covers
+/// several round trips of a satellite link.
 const TARGET_LATENCY: Duration = Duration::from_secs(5);
 
 /// The size of the smallest requested part of a file, in bytes. It takes one second at 128 kbit/s.
 const PART_BYTES_MIN: usize = 16 * 1024;
 
-/// The minimum number of parts into which the window is split, so that requests and responses
-/// overlap.
+/// The minimum number of requests among which the flow-control window (the bytes in flight) is
+/// split, so that requests and responses overlap.
 const PARTS_MIN: usize = 4;
 
-/// The initial size of the window, in bytes.
+/// The initial size of a download's flow-control window, which is the number of bytes that may be
+/// requested but not yet received.
 const BYTES_INITIAL: usize = PARTS_MIN * PART_BYTES_MIN;
 
-/// The maximum size of the window, in bytes. It covers almost three round trips of 600 ms at 20
-/// Mbit/s.
+/// The maximum size of a download's flow-control window (the bytes in flight). It covers almost
+/// three round trips of 600 ms at 20 Mbit/s.
 const BYTES_MAX: usize = READS_MAX * FETCH_PART_BYTES_MAX;
 
-/// The largest factor by which the window grows in one round trip.
+/// The largest factor by which a download's flow-control window grows in one round trip.
 const GROWTH_MAX: f64 = 8.0;
 
 /// The flow-control window of a file download, which limits the bytes that are requested but not
@@ -63,10 +64,12 @@ impl Window {
         requested_bytes + self.part_bytes() <= self.bytes
     }
 
-    /// Adapts the window to a response of `bytes` that arrived `latency` after its request.
+    /// Adapts the window's size to a response of `bytes` bytes that arrived `latency` after its
+    /// request.
     ///
-    /// After responses for a full window have arrived with this latency, the window has been scaled
-    /// by `TARGET_LATENCY / latency`.
+    /// The window grows if the latency is below [`TARGET_LATENCY`], and shrinks if it is above.
+    /// Each response contributes in proportion to its size, so that a full window of such responses
+    /// scales the window by `TARGET_LATENCY / latency`.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_precision_loss,
@@ -108,10 +111,10 @@ mod tests {
             }
 
             // Advance the time to the arrival of the oldest response.
-            let (bytes, requested, answered) =
-                in_flight.pop_front().expect("an empty window has room");
-            now = answered;
-            latency = answered - requested;
+            let (bytes, requested_at, arrives_at) =
+                in_flight.pop_front().expect("the window always allows one request");
+            now = arrives_at;
+            latency = arrives_at - requested_at;
             received += bytes;
             window.handle_answer(bytes, latency);
         }

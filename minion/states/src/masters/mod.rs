@@ -2,15 +2,15 @@
 //! is the minion process that holds the session with a master.
 //!
 //! ```text
-//!   job supervisor, salt-call ── Socket ─▶ agent.sock ─┐
-//!                                                      ├─ Relay ─▶ agent loop ─▶ current master
-//!   thread of a swarm ────────── Direct ───────────────┘
+//!   job process, salt-call ── SocketMasters ─▶ agent.sock ─┐
+//!                                                          ├─ Relay ─▶ agent loop ─▶ master
+//!   simulated minion ──────── InProcessMasters ────────────┘
 //! ```
 //!
-//! The agent retries a request at the next master, and a [`Socket`] retries it after the agent
-//! restarts. A function therefore notices neither a failover nor a restart. Only a request that is
-//! unsafe to repeat fails instead. A missing response is always an error, and never an empty
-//! result.
+//! The agent retries a request at the next master, and [`SocketMasters`] retries it after the
+//! agent restarts. A function therefore notices neither a failover nor a restart. Only a request
+//! that is unsafe to repeat fails instead. A missing response is always an error, and never an
+//! empty result.
 
 mod socket;
 
@@ -113,7 +113,7 @@ pub trait Masters: Send + Sync {
     fn send(&self, call: Call) -> Pending<'_> {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
-            Response::Master(answered) => answered,
+            Response::Master(result) => result,
             Response::Agent(_) => Err(UNEXPECTED_RESPONSE.into()),
         })
     }

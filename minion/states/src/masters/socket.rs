@@ -75,6 +75,8 @@ impl SocketMasters {
 }
 
 impl Masters for SocketMasters {
+    /// Sends `request` to the agent (the running minion process) over its Unix socket. Returns a
+    /// closure that blocks until the response arrives, and retries while the agent is unavailable.
     #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();

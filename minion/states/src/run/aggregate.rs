@@ -27,6 +27,7 @@ impl Aggregate {
     ///
     /// `by_default` is the option `state_aggregate`, which applies to states without the argument.
     pub(super) fn install(&mut self, host: &HostMut, run: &Run, by_default: bool) {
+        // `self.0` holds the unreported changes of the last transaction, by state tag.
         if !self.0.is_empty() {
             return;
         }
@@ -42,13 +43,14 @@ impl Aggregate {
 
         // Install all their packages at once, then assign each change to its state.
         let all_packages: Value = group.iter().flat_map(|(_, names)| names.clone()).collect();
+        let dry_run = false;
         let report = function.run(
             host,
             &Map::from_iter([
                 ("name".into(), all_packages[0].clone()),
                 ("pkgs".into(), all_packages),
             ]),
-            false,
+            dry_run,
         );
         self.0 = group.iter().map(|(tag, _)| (tag.clone(), Map::new())).collect();
 

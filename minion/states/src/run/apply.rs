@@ -14,6 +14,7 @@ use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::{pairs, python_str, to_json};
 use saltern_sls::run::{Call, FinishedState, Outcome, Run, StateCall, StateRunOptions};
+use saltern_wire::plan::REFUSED_KEY;
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::sync::Arc;
@@ -26,8 +27,9 @@ impl Engine {
     /// Runs the compiled states in `low`, as a dry run if `test` is true. Returns the result in
     /// Salt's format, and the finished run.
     ///
-    /// Progress is written to the log and to `lock`. Each state call goes through `observer`. The
-    /// run ends early if the host is stopped.
+    /// Progress is written to the log and to the run's `lock` file. Each state call goes through
+    /// `observer`, which can record it for a plan or check it against one. The run ends early if it
+    /// is cancelled.
     pub(super) fn apply(
         &self,
         low: Low,
@@ -69,7 +71,8 @@ impl Engine {
                 last_progress = progress;
             }
 
-            // Do not aggregate with `failhard` or under a plan, because later states may never run.
+            // Do not aggregate package installations with `failhard` or while a saved plan is
+            // enforced, because later states may never run.
             if !test && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregate_by_default);
             }
@@ -93,6 +96,7 @@ impl Engine {
             })
             .collect();
 
+        // Note which engine ran each state, and which revision of the state tree it came from.
         for FinishedState { state, .. } in run.finished() {
             if self.run_context.settings.salt.bridge {
                 results[&state.tag()]["__engine__"] =
@@ -148,8 +152,9 @@ impl Engine {
         }))
     }
 
-    /// Runs one state function, through stock Salt if the state is bridged. After a real run of a
-    /// state with `reload_pillar`, discards the pillar so that it is rendered again.
+    /// Runs one state function, either built in or through the bridge to stock Salt. If the state
+    /// sets `reload_pillar` and this is no dry run, discards the pillar so that it is rendered
+    /// again.
     pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let report = if self.is_bridged(&call.state) {
@@ -262,6 +267,7 @@ fn return_entry(
         ("__source__", !state.location.file.is_empty(), json!(state.location.to_string())),
         ("__state_ran__", !finished.ran, json!(false)),
         ("__may_run__", report.may_run, json!(true)),
+        (REFUSED_KEY, report.refused, json!(true)),
         ("__commands__", test && !no_log && !commands.is_empty(), json!(commands)),
         ("warnings", !report.warnings.is_empty(), json!(report.warnings)),
         ("name", no_log, json!(MASK)),

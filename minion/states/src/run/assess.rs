@@ -45,7 +45,7 @@ pub fn assess(
     minions: &Map,
     against_salt: bool,
 ) -> Result<Assessment, FunctionError> {
-    // Turn the bridge off, so that everything that needs it becomes a finding.
+    // Turn off the bridge to stock Salt, so that everything that needs it is reported.
     settings.salt.bridge = false;
     let engine = Engine::at(
         context,
@@ -54,11 +54,12 @@ pub fn assess(
     );
 
     let run_context = &engine.run_context;
-    let minion = |(id, grains): (&String, &Value)| {
+    let build_minion = |(id, grains): (&String, &Value)| {
         let mut options = run_context.options.borrow().clone();
         options.insert("id".into(), id.as_str().into());
-        let [grains, pillar, options] =
-            [grains, &Map::new().into(), &options.into()].map(|data| from_json(data, false));
+        let keep_key_order = false;
+        let [grains, pillar, options] = [grains, &Map::new().into(), &options.into()]
+            .map(|data| from_json(data, keep_key_order));
         Minion { grains, pillar, options }
     };
 
@@ -68,6 +69,7 @@ pub fn assess(
         |function| catalog::has(function, Flag::StrictlyReadOnly)
     };
 
+    // Build the host on which templates call functions. Pillar templates get a separate one.
     let host = |for_pillar| {
         Arc::new(OfflineHost { host: run_context.templates.clone(), may_run, for_pillar })
     };
@@ -77,7 +79,7 @@ pub fn assess(
         pillar: Arc::new(LocalRoots::of_pillar(&run_context.settings)),
         environment: run_context.settings.options.get("saltenv").and_then(Value::as_str),
         custom_python: &custom_python,
-        minions: &minions.iter().map(minion).collect::<Vec<_>>(),
+        minions: &minions.iter().map(build_minion).collect::<Vec<_>>(),
         host: host(false),
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),

@@ -24,9 +24,9 @@ pub(super) fn succeeds(
 ) -> Result<Option<bool>, FunctionError> {
     options.retain(|_, value| !value.is_null());
     if options.is_empty()
-        && let Some(answer) = evaluate_without_shell(host, &line)
+        && let Some(succeeded) = evaluate_without_shell(host, &line)
     {
-        return Ok(Some(answer));
+        return Ok(Some(succeeded));
     }
 
     if options.get("cwd").and_then(|dir| dir.as_str()).is_some_and(|dir| !host.is_dir(dir)) {
@@ -83,6 +83,7 @@ fn evaluate_without_shell(host: &Host, line: &str) -> Option<bool> {
             if pattern.starts_with(char::is_alphanumeric) && is_plain(pattern, " /_-=:,@") =>
         {
             // The pattern is a literal string. Search only small, regular files.
+            // Leave it to the shell if the file is missing or cannot be examined.
             let metadata = host.metadata(path).ok()??;
             let is_searchable = path.starts_with('/')
                 && metadata.is_file()

@@ -64,7 +64,8 @@ impl RunLocation {
 pub struct Engine {
     pub(super) host: Rc<HostMut>,
     pub(super) run_context: Rc<RunContext>,
-    /// The run context as the state tree that functions see, wrapped to record what they read.
+    /// The state tree that functions read. It wraps `run_context` and records the files that are
+    /// read.
     pub(super) tree: Rc<RecordingTree>,
     pub(super) data_dir: PathBuf,
 }
@@ -74,7 +75,7 @@ pub(super) struct RunContext {
     pub settings: StateSettings,
     /// The local state tree, which is used if there are no masters' files.
     roots: Arc<LocalRoots>,
-    /// The state of the bridge to stock Salt.
+    /// The connection to stock Salt, which runs the functions that are not built in.
     pub bridged: BridgeState,
     /// The masters' files, or `None` if the call uses the local state tree.
     pub remote: Option<Arc<RemoteFiles>>,
@@ -92,7 +93,8 @@ pub(super) struct RunContext {
     /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
     /// The original values of data that the current state function received as JSON and may pass
-    /// back to a template or serializer. The JSON form has lost keys that are numbers.
+    /// back to a template or serializer. They are retained because JSON turns numeric map keys into
+    /// strings.
     originals: RefCell<Vec<data::Value>>,
 }
 
@@ -220,8 +222,8 @@ impl RunContext {
         );
     }
 
-    /// Converts `json` back to template data. Uses the remembered original value if there is one,
-    /// because JSON loses keys that are numbers.
+    /// Converts `json` back to template data. Uses the value from which `json` was made, if that is
+    /// still known, because JSON turns numeric map keys into strings.
     fn restore_from_json(&self, json: &Value) -> data::Value {
         let originals = self.originals.borrow();
         originals
@@ -244,7 +246,7 @@ impl RunContext {
         self.mine_cache
             .borrow()
             .iter()
-            .find_map(|(_, answer)| Some(format!("mine.get: {}", answer.as_ref().err()?)))
+            .find_map(|(_, result)| Some(format!("mine.get: {}", result.as_ref().err()?)))
     }
 
     /// Runs `call` in the agent and returns its result. Results of `mine.get` are cached for the
@@ -283,12 +285,13 @@ impl RunContext {
         }
 
         let files = self.files();
+        let keep_key_order = false;
         let [grains, pillar, options] = [
             &*self.templates.context.grains,
             &*self.pillar_override.borrow(),
             &*self.options.borrow(),
         ]
-        .map(|map| from_json(&map.clone().into(), false));
+        .map(|map| from_json(&map.clone().into(), keep_key_order));
         let minion = Minion { grains, pillar, options };
 
         // With masters, the pillar is rendered by a master.
@@ -355,6 +358,7 @@ impl RunContext {
             )));
         }
 
+        // JSON loses some types, so keep the original for `restore_from_json`.
         self.originals.borrow_mut().push(value.clone());
         Ok(to_json(&value).into())
     }
@@ -432,7 +436,7 @@ impl modules::Tree for RunContext {
 }
 
 impl TemplateHost {
-    /// Returns whether templates and states can call `function` without the bridge.
+    /// Returns whether templates and states can call `function` without the help of stock Salt.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
         if Renderer::has_function(function) {
             return true;
@@ -452,7 +456,7 @@ impl saltern_sls::Host for TemplateHost {
     fn has_function(&self, function: &str) -> bool {
         self.is_built_in(function)
             || RunContext::current_if_bridged()
-                .is_some_and(|sources| sources.salt_has_function(function))
+                .is_some_and(|run_context| run_context.salt_has_function(function))
     }
 
     fn render(
@@ -468,9 +472,14 @@ impl saltern_sls::Host for TemplateHost {
     }
 
     fn reacts_to_watch(&self, module: &str) -> bool {
-        RunContext::current_if_bridged().is_some_and(|sources| sources.may_react(module))
+        RunContext::current_if_bridged().is_some_and(|run_context| run_context.may_react(module))
     }
 
+    /// Runs an execution function for a template, as in `salt['cmd.run'](…)`, and returns its
+    /// value.
+    ///
+    /// Fails if the function fails or the run has ended. Also fails if the function is not allowed
+    /// in a trial rendering, which renders a template in advance without changing the host.
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         let host = HOST
             .with_borrow(Weak::upgrade)

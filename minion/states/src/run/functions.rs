@@ -81,9 +81,12 @@ impl Engine {
             Some("running") => {
                 Ok(Value::from_iter(RunLock::holder(&self.data_dir).map_err(failed)?).into())
             }
+
+            // Compare a dry run of Saltern with a dry run of stock Salt.
             Some("shadow") => self.shadow(&args),
+            // Run the checks in the state tree's test files against this host.
             Some("check") => self.run_checks(&args),
-            Some(verb) => self.run_state_function(verb, &args).or_else(|refusal| match refusal {
+            Some(verb) => self.run_state_function(verb, &args).or_else(|error| match error {
                 StateRunError::Messages(messages, retcode) => {
                     Ok(FunctionOutput { value: messages.into(), retcode })
                 }
@@ -139,6 +142,9 @@ impl Engine {
 
         // Take the run lock, unless the function only shows data or is `concurrent`.
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
+
+        // With `queue`, wait for the lock instead of failing. Plans and deployments do so by
+        // default.
         let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
         let lock = if exclusive {
             Some(RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
@@ -197,6 +203,7 @@ impl Engine {
         args: &Args,
     ) -> Result<High, StateRunError> {
         let environment = self.run_context.environment();
+        let keep_key_order = true;
         let document = match verb {
             "single" => {
                 let arguments: Value =
@@ -204,9 +211,13 @@ impl Engine {
                 let declaration = json!({
                     args.required_text("name")?: { args.required_text("fun")?: arguments }
                 });
-                Document::from_data(from_json(&declaration, true))
+                Document::from_data(from_json(&declaration, keep_key_order))
             }
-            "high" => Document::from_data(from_json(args.get("data").unwrap_or_default(), true)),
+            "high" => {
+                Document::from_data(from_json(args.get("data").unwrap_or_default(), keep_key_order))
+            }
+
+            // An inline template has an empty SLS name and an empty path.
             "template_str" => renderer.render_document(
                 &environment,
                 "",
@@ -216,18 +227,18 @@ impl Engine {
             )?,
             _ => {
                 self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
-                let wanted = self.select_sls(renderer, args)?;
-                if wanted.is_empty() && !verb.starts_with("show_") {
+                let selection = self.select_sls(renderer, args)?;
+                if selection.is_empty() && !verb.starts_with("show_") {
                     return Err(refuse(format!(
                         "No top file gives states to {}: add it to top.sls, or name an SLS",
                         self.host.context.id
                     )));
                 }
 
-                for sls in &wanted {
+                for sls in &selection {
                     self.run_context.load_python(&sls.environment).map_err(refuse)?;
                 }
-                return Ok(High::gather(renderer, &wanted)?);
+                return Ok(High::gather(renderer, &selection)?);
             }
         };
 
@@ -243,15 +254,15 @@ impl Engine {
         args: &Args,
     ) -> Result<BTreeSet<(String, String)>, FunctionError> {
         let renderer = self.renderer()?;
-        let wanted = self.select_sls(&renderer, args).map_err(|refusal| match refusal {
+        let selection = self.select_sls(&renderer, args).map_err(|refusal| match refusal {
             StateRunError::Messages(messages, _) => failed(messages.join("\n")),
             StateRunError::Failure(failure) => failure,
         })?;
-        for sls in &wanted {
+        for sls in &selection {
             self.run_context.load_python(&sls.environment)?;
         }
 
-        let (reached, errors) = High::reachable_sls(&renderer, &wanted);
+        let (reached, errors) = High::reachable_sls(&renderer, &selection);
         errors.first().map_or(Ok(reached), |error| Err(failed(error)))
     }
 
@@ -265,7 +276,7 @@ impl Engine {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| TOP_FILE.into());
             let saltenv = self.run_context.option("saltenv");
-            let mut wanted =
+            let mut selection =
                 top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;
 
             // Add the SLS from `master_tops`, limited to `saltenv` if that is set.
@@ -273,33 +284,37 @@ impl Engine {
                 if !saltenv.is_null() && saltenv != *environment {
                     continue;
                 }
-                wanted.extend(names.iter().map(|sls| SlsSelection {
+                selection.extend(names.iter().map(|sls| SlsSelection {
                     environment: environment.clone(),
                     sls: sls.clone(),
                     ..SlsSelection::default()
                 }));
             }
 
-            return Ok(wanted);
+            return Ok(selection);
         }
 
-        let wanted = |sls: &str| SlsSelection {
+        // `mods` may be a list, a comma-separated string, or a mix of both.
+        let selection = |sls: &str| SlsSelection {
             environment: self.run_context.environment(),
             sls: sls.trim().into(),
             ..SlsSelection::default()
         };
-        Ok(args.texts("mods")?.join(",").split(',').map(wanted).collect())
+        Ok(args.texts("mods")?.join(",").split(',').map(selection).collect())
     }
 }
 
 /// Groups SLS names by environment, in the format of `state.show_top`.
-fn by_environment(wanted: &[SlsSelection]) -> Value {
+fn by_environment(selection: &[SlsSelection]) -> Value {
     let names = |environment: &str| {
         distinct(
-            wanted.iter().filter(|entry| entry.environment == environment).map(|entry| &entry.sls),
+            selection
+                .iter()
+                .filter(|entry| entry.environment == environment)
+                .map(|entry| &entry.sls),
         )
     };
-    wanted
+    selection
         .iter()
         .map(|entry| (entry.environment.clone(), names(&entry.environment)))
         .collect::<Map>()

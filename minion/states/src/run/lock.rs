@@ -54,8 +54,8 @@ impl RunLock {
             .open(&path)
             .map_err(lock_error)?;
 
-        // A job that queues takes a ticket, and tries the lock only when its ticket is the first.
-        // If the ticket cannot be written, the job continues without one.
+        // A waiting job holds its position in the queue with a ticket file, and tries the lock only
+        // when it is first. If the ticket cannot be written, the job continues without one.
         let ticket = match host.context.job {
             Some(jid) if queue => Ticket::create(data_dir, jid).ok(),
             Some(_) | None => None,
@@ -113,8 +113,9 @@ impl RunLock {
     }
 }
 
-/// A job's position in the queue for the run lock, stored as a file named by its jid. Jobs run in
-/// the order of their jids, so that the newest revision is applied last.
+/// A job's position in the queue for the lock that allows one state run at a time. It is stored as
+/// a file named by the jid. Jobs run in jid order, so that the newest version of the state tree is
+/// applied last.
 struct Ticket {
     path: PathBuf,
     /// The ticket file, locked while the job waits. The ticket of a killed job is unlocked, and so
@@ -152,7 +153,7 @@ impl Drop for Ticket {
 }
 
 /// Returns the progress of the job `jid`, such as `state 3 of 9: file.managed`. Returns `None` if
-/// that job does not hold the run lock.
+/// that job is not the one that is running states.
 ///
 /// The state's ID is left out, because a template may have put a secret into it.
 pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
@@ -178,12 +179,12 @@ mod tests {
     #[test]
     fn jobs_wait_only_for_earlier_jobs_that_are_alive() {
         let dir = tempfile::tempdir().unwrap();
-        let draw = |last: u8| {
+        let create_ticket = |last: u8| {
             Ticket::create(dir.path(), format!("2026010100000000000{last}").parse().unwrap())
                 .unwrap()
         };
-        let later = draw(3);
-        let earlier = draw(2);
+        let later = create_ticket(3);
+        let earlier = create_ticket(2);
 
         // This ticket is not locked, like that of a killed job.
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();

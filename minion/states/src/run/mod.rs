@@ -51,8 +51,9 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// Runs a call of any function on this minion and returns its outcome, with secrets masked.
 ///
 /// A function that may need the state tree or pillar runs on a separate thread with the state
-/// engine. Dropping the future stops the call. Errors, including a rejection by shadow mode, are
-/// reported in the outcome.
+/// engine. Dropping the future stops the call. Errors are reported in the outcome. This includes a
+/// call that is rejected because the minion is in shadow mode, in which it must not change the
+/// host.
 pub async fn run(
     context: Context,
     settings: StateSettings,
@@ -60,9 +61,11 @@ pub async fn run(
     call: Invocation,
 ) -> Outcome {
     if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
-        return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), 0);
+        let duration_ms = 0;
+        return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);
     }
 
+    // A function that is not built in needs the engine only to be passed on to stock Salt.
     let needs_engine = match catalog::runner_of(&call.function) {
         Some(Runner::Engine) => true,
         Some(Runner::Module) => modules::takes_host(&call.function),
@@ -79,8 +82,8 @@ pub async fn run(
     let function = call.function.clone();
     let started = clock.monotonic();
 
-    // Dropping a host's stopper stops its run. The engine's thread puts each stopper into this
-    // channel, which is never read, so the stoppers are dropped with this future.
+    // A stopper is a guard that cancels the run when it is dropped. The engine's thread puts each
+    // stopper into this channel, which is never read, so they are dropped with this future.
     let (stopper_sender, _stoppers) = tokio::sync::mpsc::unbounded_channel();
     let work = move || {
         let engine = Engine::with_tree_grains(context, settings, location, &call, |stopper| {
@@ -94,6 +97,8 @@ pub async fn run(
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
     let result =
         tokio::task::spawn_blocking(|| thread.spawn(work).ok()?.join().ok()).await.ok().flatten();
+
+    // There is no result if the thread could not be started or has panicked.
     let result = result.unwrap_or_else(|| {
         Err(FunctionError::Failed(format!("{function} did not finish: see the minion's log")))
     });

@@ -46,7 +46,7 @@ impl RunContext {
         };
 
         let pillar = fetch(&*remote.masters, &request)
-            .map_err(|cause| failed(format!("Pillar failed to render: {cause}")))?;
+            .map_err(|reason| failed(format!("Pillar failed to render: {reason}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.set_named(pillar.secrets.clone());
         self.save_secrets()?;

@@ -29,7 +29,8 @@ use std::io;
 /// bytes. The limit is meant to exclude an installer that is guarded by `creates`.
 const SPECULATIVE_BYTES_MAX: u64 = 1 << 20;
 
-/// The status of a trial rendering, which renders a template before the run to fetch what it needs.
+/// The status of a trial rendering, in which a template is rendered before the run, only to fetch
+/// the files and data that it needs.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum TrialRendering {
     /// No trial is in progress, so templates may call any function.
@@ -42,8 +43,9 @@ pub(super) enum TrialRendering {
 }
 
 impl TrialRendering {
-    /// Returns whether a template may call `function` now. During a trial rendering, only constant
-    /// functions and `mine.get` are allowed, and any other function aborts the trial.
+    /// Returns whether a template may call `function` now. During a trial rendering (one before the
+    /// run, to fetch what the template needs), only `mine.get` and functions whose result cannot
+    /// change are allowed. Any other function sets `trial` to `Aborted`.
     pub(super) fn allows_call(trial: &Cell<Self>, function: &str) -> bool {
         let is_constant = catalog::has(function, Flag::Constant);
         if trial.get() == Self::On && function != "mine.get" && !is_constant {
@@ -55,7 +57,7 @@ impl TrialRendering {
 
 impl Engine {
     /// Fetches the files that the states in `low` need from the masters, and renders their
-    /// templates once as a trial. Does nothing if the run uses local files.
+    /// templates once in advance to fetch their imports. Does nothing if the run uses local files.
     ///
     /// Fails if something cannot be fetched, or if a state is certain to fail because a file is
     /// missing or its content cannot be generated.
@@ -75,8 +77,8 @@ impl Engine {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Generates the content of each state as a trial, and returns an error for each state that is
-    /// certain to fail.
+    /// Generates the file content of each state in advance, without writing it, and returns an
+    /// error for each state that is certain to fail.
     ///
     /// If a file transfer or a mine request fails, returns only that error.
     fn find_certain_failures(
@@ -87,18 +89,21 @@ impl Engine {
         let mut errors = Vec::new();
         let mut pillar_unchanged = true;
         let mut inputs_unchanged = true;
-        for needs in required {
+        for state_files in required {
             let refuse = |reason: String| {
-                needs.state.location.error(format!("state '{}': {reason}", needs.state.id))
+                state_files
+                    .state
+                    .location
+                    .error(format!("state '{}': {reason}", state_files.state.id))
             };
 
-            let mut problems = needs.missing.clone();
+            let mut problems = state_files.missing.clone();
             if problems.is_empty() {
                 // A failed trial counts only if the real run will have the same inputs.
                 let has_final_inputs = pillar_unchanged
-                    && (inputs_unchanged || !needs.has_template())
-                    && !needs.has_slot;
-                if let Some(failure) = self.try_content(remote, needs)
+                    && (inputs_unchanged || !state_files.has_template())
+                    && !state_files.has_slot;
+                if let Some(failure) = self.try_content(remote, state_files)
                     && has_final_inputs
                 {
                     problems.push(failure.to_string());
@@ -110,53 +115,53 @@ impl Engine {
             if let Some(reason) = remote.failure().or_else(|| self.run_context.mine_failure()) {
                 return vec![refuse(reason)];
             }
-            if !needs.is_conditional() {
+            if !state_files.is_conditional() {
                 errors.extend(problems.into_iter().map(refuse));
             }
 
             // This state may change what the templates of later states see.
-            pillar_unchanged &= needs.state.flag("reload_pillar") != Some(true);
-            inputs_unchanged &= !changes_inputs(needs.state);
+            pillar_unchanged &= state_files.state.flag("reload_pillar") != Some(true);
+            inputs_unchanged &= !changes_inputs(state_files.state);
         }
 
         errors
     }
 
-    /// Generates the file content of one state as a trial, and returns the error if that fails.
-    /// Returns `None` if it succeeds or the trial is inconclusive.
+    /// Generates the file content of one state in advance, without writing it, and returns the
+    /// error if that fails. Returns `None` if it succeeds, or if the result depends on the host.
     fn try_content(
         &self,
         remote: &RemoteFiles,
-        needs: &RequiredFiles<'_>,
+        state_files: &RequiredFiles<'_>,
     ) -> Option<FunctionError> {
-        let make = |function: &str, args: &Args| {
+        let check_content = |function: &str, args: &Args| {
             self.run_as_trial(|| preflight::check_content(&self.host, function, args))?.err()
         };
-        self.run_context.begin_state(needs.state);
+        self.run_context.begin_state(state_files.state);
 
-        if self.is_bridged(needs.state) {
+        if self.is_bridged(state_files.state) {
             // Stock Salt renders these templates with its own variables. The trial only fetches
             // their imports, and its result is ignored.
             let renderer = self.renderer().ok()?;
-            for template in FileTemplate::for_state(remote, needs.state).ok()? {
+            for template in FileTemplate::for_state(remote, state_files.state).ok()? {
                 self.run_as_trial(|| drop(template.render(&renderer)));
             }
             None
-        } else if needs.is_recurse() && needs.has_template() {
+        } else if state_files.is_recurse() && state_files.has_template() {
             // Try every file even after a failure, because the run may still go ahead.
             let mut first_error = None;
-            for args in preflight::managed_files(&self.host, &needs.args).ok()? {
-                let error = make("file.managed", &args);
+            for args in preflight::managed_files(&self.host, &state_files.args).ok()? {
+                let error = check_content("file.managed", &args);
                 first_error = first_error.or(error);
             }
             first_error
         } else {
-            make(&needs.state.full_function(), &needs.args)
+            check_content(&state_files.state.full_function(), &state_files.args)
         }
     }
 
-    /// Runs `work` as a trial rendering and returns its result. Returns `None` if the trial was
-    /// aborted because a template called a function that depends on the host.
+    /// Runs `work`, which renders templates before the run, while functions that depend on the host
+    /// are forbidden. Returns its result, or `None` if a template tried to call such a function.
     fn run_as_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let trial = self.host.run_data::<Cell<TrialRendering>>();
         trial.set(TrialRendering::On);
@@ -206,12 +211,12 @@ fn fetch_required_files(
     required: &[RequiredFiles<'_>],
 ) -> io::Result<()> {
     let (certain, conditional): (Vec<&RequiredFiles<'_>>, Vec<_>) =
-        required.iter().partition(|needs| needs.will_read_files(host));
-    fetch_files(remote, certain.iter().flat_map(|needs| &needs.files), None)?;
-    let mentioned = required.iter().flat_map(|needs| &needs.mentioned);
+        required.iter().partition(|state_files| state_files.will_read_files(host));
+    fetch_files(remote, certain.iter().flat_map(|state_files| &state_files.files), None)?;
+    let mentioned = required.iter().flat_map(|state_files| &state_files.mentioned);
     fetch_files(
         remote,
-        conditional.iter().flat_map(|needs| &needs.files).chain(mentioned),
+        conditional.iter().flat_map(|state_files| &state_files.files).chain(mentioned),
         Some(SPECULATIVE_BYTES_MAX),
     )
 }

@@ -50,7 +50,8 @@ pub(super) struct RequiredFiles<'a> {
     pub mentioned: Vec<TreeFile>,
     /// An error message for each file that the state reads and that the tree lacks.
     pub missing: Vec<String>,
-    /// Whether an argument is a slot, which gets its value only when the state runs.
+    /// Whether an argument is a Salt slot (`__slot__:…`), which gets its value only when the state
+    /// runs.
     pub has_slot: bool,
     remote: &'a RemoteFiles,
     /// The built-in state function, or `None` if the state is not built in.
@@ -79,20 +80,21 @@ impl<'a> RequiredFiles<'a> {
 
         let has_slot = strings_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
         let (files, mentioned, missing) = Default::default();
-        let mut needs = Self { state, args, files, mentioned, missing, has_slot, remote, function };
+        let mut required =
+            Self { state, args, files, mentioned, missing, has_slot, remote, function };
 
         // Find the required files. Alternative sources that were not chosen are not even mentioned.
-        let is_source_in_tree = needs.choose_source(host)?;
-        needs.add_other_files(is_source_in_tree)?;
+        let is_source_in_tree = required.choose_source(host)?;
+        required.add_other_files(is_source_in_tree)?;
         if is_source_in_tree {
             chunk.remove("source");
         }
 
-        needs.mentioned = strings_in(chunk.values())
+        required.mentioned = strings_in(chunk.values())
             .into_iter()
-            .filter_map(|text| needs.parse_tree_url(text))
+            .filter_map(|text| required.parse_tree_url(text))
             .collect();
-        Ok(needs)
+        Ok(required)
     }
 
     /// Returns whether the state may finish without reading its files, because of a condition or an

@@ -52,8 +52,8 @@ impl LocalRoots {
     /// Returns the local path of the file `path` in the first root that has it, or `None` if no
     /// root does.
     pub(super) fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
-        let place = self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?;
-        Ok(place.map(|place| place.dir.join(place.relative)))
+        let rooted = self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?;
+        Ok(rooted.map(|rooted| rooted.dir.join(rooted.relative)))
     }
 
     /// Lists all files and directories under `dir` recursively, merged from all roots of
@@ -64,10 +64,10 @@ impl LocalRoots {
         dir: &str,
     ) -> io::Result<Option<Vec<TreeEntry>>> {
         let mut entries = None;
-        for place in self.find_in_roots(environment, dir, Metadata::is_dir) {
-            let place = place?;
-            let ancestors = Vec::from_iter(place.directory_identity(&place.relative)?);
-            place.walk(&place.relative, "", &ancestors, entries.get_or_insert_default())?;
+        for rooted in self.find_in_roots(environment, dir, Metadata::is_dir) {
+            let rooted = rooted?;
+            let ancestors = Vec::from_iter(rooted.directory_identity(&rooted.relative)?);
+            rooted.walk(&rooted.relative, "", &ancestors, entries.get_or_insert_default())?;
         }
         Ok(entries.map(|entries| entries.into_values().collect()))
     }
@@ -113,18 +113,18 @@ impl saltern_sls::Tree for LocalRoots {
     }
 
     fn read(&self, environment: &str, path: &str) -> io::Result<Option<Vec<u8>>> {
-        let Some(place) =
+        let Some(rooted) =
             self.find_in_roots(environment, path, Metadata::is_file).next().transpose()?
         else {
             return Ok(None);
         };
 
         let mut content = Vec::new();
-        let read = place
+        let read = rooted
             .boundary
-            .open(&place.relative)
+            .open(&rooted.relative)
             .and_then(|mut file| file.read_to_end(&mut content));
-        read.map_err(|error| error_with_path(&place.dir.join(&place.relative), &error))?;
+        read.map_err(|error| error_with_path(&rooted.dir.join(&rooted.relative), &error))?;
         Ok(Some(content))
     }
 

@@ -103,8 +103,8 @@ impl Engine {
 /// and `state` is its result.
 fn describe_state(tag: &str, state: &Value) -> String {
     let parts: Vec<&str> = tag.split("_|-").collect();
-    let place = state["__source__"].as_str().or(state["__sls__"].as_str()).unwrap_or("(no SLS)");
-    format!("{place} {}.{} '{}'", parts[0], parts[parts.len() - 1], parts.get(1).unwrap_or(&""))
+    let location = state["__source__"].as_str().or(state["__sls__"].as_str()).unwrap_or("(no SLS)");
+    format!("{location} {}.{} '{}'", parts[0], parts[parts.len() - 1], parts.get(1).unwrap_or(&""))
 }
 
 /// Describes how Salt's and Saltern's dry-run results for one state differ, or returns `None` if

@@ -42,7 +42,8 @@ const GLOBAL_ARGUMENTS: [&str; 21] = [
     "saltenv",
 ];
 
-/// The global arguments that are supported neither by the built-in engine nor through the bridge.
+/// The global state arguments that are supported neither by the built-in engine nor when stock Salt
+/// runs the state.
 const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["fire_event", "reload_grains"];
 
 /// The state modules that need Salt's own master or minion daemon.
@@ -56,7 +57,8 @@ pub(super) struct StateProblems {
     fatal: Vec<Error>,
     /// The reasons why stock Salt must run the state itself.
     state_needs_salt: Vec<Error>,
-    /// The execution functions in the state's conditions or slots that stock Salt must run.
+    /// The errors for execution functions that only stock Salt can run, and that the state calls in
+    /// its conditions or `__slot__` arguments.
     functions_need_salt: Vec<Error>,
 }
 
@@ -70,8 +72,8 @@ impl Engine {
     /// Validates all states of a run before the first one starts, and prepares stock Salt for those
     /// that are not built in.
     ///
-    /// Fails with all errors found if a state is invalid, or needs the bridge while the bridge is
-    /// off.
+    /// Fails with all errors found if a state is invalid, or needs stock Salt while `salt_bridge`
+    /// is off.
     pub(super) fn validate(&self, low: &Low) -> Result<(), Vec<Error>> {
         let without_location =
             |failure: FunctionError| vec![SourceLocation::default().error(failure.to_string())];
@@ -82,11 +84,11 @@ impl Engine {
         let mut bridged = Vec::new();
         let mut clean_imports = BTreeSet::new();
         for state in low.states() {
-            let objections = self.find_problems(&custom_python, state);
-            if !objections.state_needs_salt.is_empty() {
+            let problems = self.find_problems(&custom_python, state);
+            if !problems.state_needs_salt.is_empty() {
                 bridged.push(state);
             }
-            errors.extend(objections.into_errors());
+            errors.extend(problems.into_errors());
 
             // Ignore a template that cannot be read. That error is reported when it is fetched.
             errors.extend(
@@ -96,7 +98,9 @@ impl Engine {
 
         // Custom Python grains always need the bridge. A template would not fail without them, but
         // would silently treat them as unset.
-        errors.extend(custom_python.grains().map(|place| place.needs_bridge("a module of grains")));
+        errors.extend(
+            custom_python.grains().map(|location| location.needs_bridge("a module of grains")),
+        );
         let needs_salt = !errors.is_empty();
 
         // Drop duplicates, and the errors that the bridge solves if it is enabled.
@@ -104,6 +108,8 @@ impl Engine {
         errors.retain(|error| {
             !(has_bridge && error.needs_bridge()) && seen.insert(error.to_string())
         });
+
+        // If errors existed but none remain, all of them are solved by running stock Salt.
         match (errors.is_empty(), needs_salt) {
             (false, _) => Err(errors),
             (true, true) => self.delegate_to_salt(low, &bridged).map_err(without_location),
@@ -129,9 +135,9 @@ impl Engine {
         // Check the state function itself and, if it is built in, its arguments.
         let function = find_state(&name);
         match (function, custom_python.states.get(&name)) {
-            (_, Some(place)) => problems
+            (_, Some(location)) => problems
                 .state_needs_salt
-                .push(needs_bridge(format!("the state function '{name}' of {place}"))),
+                .push(needs_bridge(format!("the state function '{name}' of {location}"))),
             (None, None) if DAEMON_STATE_MODULES.contains(&state.module.as_str()) => {
                 problems
                     .fatal
@@ -203,7 +209,7 @@ impl Engine {
     /// is not built in. Returns `None` if a template or the pillar cannot be loaded.
     ///
     /// Formulas often have branches for other systems. A template that names such a function
-    /// therefore passes if a trial rendering succeeds.
+    /// therefore passes if it renders without reaching that function.
     ///
     /// `clean_imports` caches the imported files that are known to name no such function.
     fn check_templates(

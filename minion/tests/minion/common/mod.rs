@@ -95,9 +95,9 @@ pub struct Master {
 /// A message that a test wants a fake master to send, and the channel to send it on.
 #[derive(Clone)]
 enum Outgoing {
-    /// A message for every primary session.
+    /// A message for every primary session, in which a minion receives jobs.
     Session(ToMinion),
-    /// A message for every standby session.
+    /// A message for every standby session, which a minion keeps as a spare for failover.
     Standby(ToMinion),
     /// A broadcast on the master's PUB socket.
     Fanout(Broadcast),
@@ -162,7 +162,7 @@ impl FakeCluster {
     }
 
     /// Replaces the master list with one that contains `masters`. Running masters send it to the
-    /// minion.
+    /// minion, which orders lists by `generation` and then by `version`.
     pub fn publish_master_list(&self, generation: u64, version: u64, masters: &[u64]) {
         self.master_list.send_replace(signed_master_list(
             &self.ca,
@@ -396,7 +396,7 @@ fn signed_master_list(
 }
 
 impl Master {
-    /// Signs `job` with `signer` and offers it in every primary session of this master.
+    /// Signs `job` with `signer` and offers it to every minion that has this master as its primary.
     pub fn offer(&self, job: &Job, signer: &Identity) {
         let offer = Offer { job: Signed::new(job, signer), remaining_ms: 60_000 };
         self.send(ToMinion::Offer(offer));
@@ -417,12 +417,12 @@ impl Master {
         let _ = self.outgoing.send(Outgoing::Fanout(Broadcast::Job(offer)));
     }
 
-    /// Sends `message` in every primary session of this master.
+    /// Sends `message` to every minion that has this master as its primary.
     pub fn send(&self, message: ToMinion) {
         let _ = self.outgoing.send(Outgoing::Session(message));
     }
 
-    /// Sends `message` in every standby session of this master.
+    /// Sends `message` to every minion that has this master as its standby for failover.
     pub fn send_to_standbys(&self, message: ToMinion) {
         let _ = self.outgoing.send(Outgoing::Standby(message));
     }
@@ -452,8 +452,8 @@ impl MasterContext {
         self.state.lock().faults.get(&self.id).copied()
     }
 
-    /// Removes and returns the next queue slot that the test has prepared for this master. A
-    /// connecting minion is turned away with that slot. `None` lets the minion in.
+    /// Removes and returns the next "come back later" reply (a slot in the connection queue) that
+    /// the test has prepared for this master. `None` means that a connecting minion is let in.
     fn take_queue_slot(&self) -> Option<Slot> {
         let slots = &mut self.state.lock().slots;
         let index = slots.iter().position(|(master, _)| *master == self.id)?;
@@ -475,6 +475,9 @@ async fn run_session(
 
 /// Serves one minion session with a minimal implementation of the master's side of the protocol.
 /// Returns on any error.
+///
+/// A minion works through its primary session, and keeps an idle standby session with another
+/// master for failover. `outgoing` carries the messages that the test wants to send.
 async fn serve_session(
     mut context: MasterContext,
     link: Link,
@@ -506,6 +509,8 @@ async fn serve_session(
     context.key_status.mark_changed();
     context.master_list.mark_changed();
 
+    // `credit` is the number of bytes of large returns that the minion may still send. It is `None`
+    // until the first grant.
     let mut granted = false;
     let mut credit: Option<usize> = None;
     loop {
@@ -563,7 +568,7 @@ async fn serve_session(
                     to_send.push(ToMinion::Pong { sequence, quorum });
                 }
                 Ok(ToMaster::Call { .. }) if !is_primary => {
-                    panic!("a session that waits makes no calls")
+                    panic!("a standby session must make no calls")
                 }
                 Ok(ToMaster::Call { .. }) if context.fault() == Some(MasterFault::NoReplies) => {}
                 Ok(ToMaster::Call { sequence, call, .. }) => {
@@ -590,6 +595,8 @@ async fn serve_session(
                     let result = handle_call(&context, call);
                     to_send.push(ToMinion::Reply { sequence, revision: LogIndex(1), result });
                 }
+
+                // The minion asks for credit to send a large return.
                 Ok(ToMaster::Want { bytes }) => {
                     // Grant at most 1 MiB of credit at a time.
                     context.state.lock().credit_requests.push(bytes);
@@ -597,6 +604,8 @@ async fn serve_session(
                     credit = Some(usize::try_from(bytes).expect("fits"));
                     to_send.push(ToMinion::Credit { bytes });
                 }
+
+                // The minion switches this session between primary and standby.
                 Ok(ToMaster::Role(role)) => {
                     is_primary = !role.is_standby();
                     context.state.lock().roles.push((context.id, role));
@@ -707,20 +716,21 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
         }
         Call::MineGet { function, .. } => {
             let minion = MinionId::new("web-1").expect("an id");
-            let found = state.mine.get(&function).cloned();
+            let stored = state.mine.get(&function).cloned();
             let entry = |(stamp, value): (MineStamp, Option<Value>)| {
                 Some(MineEntry { minion, function, value: value?, stamp, readers: None })
             };
-            return Ok(CallResponse::Mine(found.and_then(entry).into_iter().collect()));
+            return Ok(CallResponse::Mine(stored.and_then(entry).into_iter().collect()));
         }
     }
 
     Ok(CallResponse::Done)
 }
 
-/// Publishes a keepalive every 500 ms, and the test's broadcasts, until `token` is cancelled.
+/// Broadcasts a keepalive every 500 ms, as well as the broadcasts that the test puts into
+/// `outgoing`, until `token` is cancelled.
 async fn run_fanout(
-    (truth, id): (Arc<Mutex<FakeClusterState>>, MasterId),
+    (state, id): (Arc<Mutex<FakeClusterState>>, MasterId),
     publisher: Arc<Mutex<Publisher>>,
     mut outgoing: broadcast::Receiver<Outgoing>,
     master_list: watch::Receiver<Signed<MasterList>>,
@@ -735,10 +745,10 @@ async fn run_fanout(
             () = token.cancelled() => return,
             () = tokio::time::sleep(Duration::from_millis(500)) => {
                 sequence += 1;
-                let newest = master_list.borrow().decode_unverified().expect("a directory");
+                let newest = master_list.borrow().decode_unverified().expect("a master list");
                 let (quorum, level) = {
-                    let truth = truth.lock();
-                    (truth.faults.get(&id) != Some(&MasterFault::NoQuorum), truth.level)
+                    let state = state.lock();
+                    (state.faults.get(&id) != Some(&MasterFault::NoQuorum), state.level)
                 };
                 Broadcast::Keepalive(Keepalive {
                     cluster: CLUSTER,

@@ -19,24 +19,26 @@ pub struct FakeClusterState {
     pub(super) parts: BTreeMap<(JobId, [u8; 32]), BTreeMap<u16, Vec<u8>>>,
     /// The jobs that the minion has reported as accepted.
     pub accepted: BTreeSet<JobId>,
-    /// The number of times that the minion has claimed its slot in each batched job.
+    /// The number of times that the minion has requested permission to start each batched job.
     pub claims: BTreeMap<JobId, u32>,
-    /// The reply to slot claims for each batched job. A claim for a job without an entry fails with
-    /// `CallError::Unknown`.
+    /// The reply to the minion's request to start each batched job. A request for a job without an
+    /// entry fails with `CallError::Unknown`.
     pub slot_verdicts: BTreeMap<JobId, SlotVerdict>,
-    /// While this is `Some`, claims get no answer, and their sequence numbers are collected here.
+    /// The sequence numbers of the unanswered requests to start a batched job. While this is
+    /// `Some`, such requests get no reply.
     pub unanswered_claims: Option<Vec<u64>>,
     /// The grains that the minion reported last.
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
     /// The error with which the masters fail every call, if set.
     pub call_error: Option<CallError>,
-    /// The number of primary sessions that the minion has opened.
+    /// The number of sessions that the minion has opened, not counting standby sessions.
     pub attaches: u32,
-    /// The sizes of the minion's requests for credit to send large returns, in bytes.
+    /// The number of bytes in each of the minion's requests for flow-control credit, which it needs
+    /// to send large returns.
     pub credit_requests: Vec<u64>,
-    /// The number of calls whose returns exceeded both the free window and the session's remaining
-    /// credit. Only sessions that were given credit are counted.
+    /// The number of calls that broke flow control: their returns were too large to send without
+    /// credit, and exceeded the remaining credit. Only sessions that were given credit are counted.
     pub overdrawn: u32,
     /// The roles (primary or standby) that the minion declared for its sessions, in order, each
     /// with the session's master.
@@ -48,8 +50,8 @@ pub struct FakeClusterState {
     pub level: u32,
     /// The masters that stay connected but are unusable, each with its fault.
     pub faults: BTreeMap<MasterId, MasterFault>,
-    /// The queue slots with which masters turn away connecting minions. Each entry is used for one
-    /// connection.
+    /// The "come back later" replies with which masters turn away connecting minions. Each entry is
+    /// used for one connection.
     pub slots: Vec<(MasterId, Slot)>,
     /// The messages that a master sends just before its proof that its master list is the newest.
     pub before_proof: Vec<ToMinion>,

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Each case file holds a request (the question) and the answers that stock Salt gave to it. Our
+/// engine must give the same answers, except for the differences listed in `known.txt`.
 #[test]
 fn results_match_the_recorded_results_of_salt() {
     let root = salt_reference_path("cases");
@@ -83,6 +85,8 @@ fn parse_case(case: &str) -> (Value, Value) {
         let (head, body) = section
             .split_once('\n')
             .map_or((section, String::new()), |(head, body)| (head, format!("{body}\n")));
+
+        // Each section begins with a line `@@ <kind> [<path>]`.
         match head.split_once(' ').unwrap_or((head, "")) {
             ("ask", _) => question = json(&body),
             ("answer", _) => answer = json(&body),

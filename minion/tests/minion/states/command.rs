@@ -68,6 +68,7 @@ impl StateSandbox {
     }
 
     /// Starts applying `gated.sls`, and waits until the run has created the file `waits`.
+    #[expect(clippy::disallowed_methods, reason = "the test polls a real process in real time")]
     fn start_gated(&self) -> Child {
         let child = self.start("state.apply gated");
         let waits = (0..6000).any(|_| {
@@ -109,6 +110,8 @@ fn column(run: &Value, key: &str) -> Value {
     run.as_object().expect("a run").values().map(|state| state[key].clone()).collect()
 }
 
+/// Runs a highstate with a templated file and a command that reacts to it. `TMP` stands for the
+/// sandbox's directory, and `column` collects one field from each state's result.
 #[test]
 fn a_dry_run_predicts_changes_and_a_second_apply_changes_nothing() {
     let sls = "{% set who = salt['cmd.run']('echo me') %}
@@ -230,10 +233,13 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "_grains/rack.py:1: a module of grains is not built in",
     ];
 
+    // The call must exit with 1 and report all of the problems.
     sandbox.assert_fails("state.apply a", 1, &parts);
     assert!(!sandbox.path("ran").exists());
 }
 
+/// Checks the messages and exit codes of failing calls. The codes are 1 for a general error, 2 for
+/// a failed state, 5 for a pillar error, 64 for wrong usage and 78 for an invalid configuration.
 #[test]
 fn errors_name_the_mistake_and_the_remedy() {
     let sandbox = StateSandbox::new(&[
@@ -244,7 +250,7 @@ fn errors_name_the_mistake_and_the_remedy() {
         ("pillar/a.sls", "key: !!binary /w=="),
     ]);
 
-    // Mistakes in the state tree.
+    // Mistakes in the state tree. Each check gives the call, its exit code and parts of its output.
     sandbox.assert_fails("state.apply", 1, &["No top file gives states to web-1"]);
     sandbox.assert_fails(
         "state.apply a",
@@ -368,13 +374,15 @@ fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
     sandbox.call("state.apply linked.web");
 }
 
+/// The engine evaluates simple `onlyif` commands itself, without starting a shell. Its verdict must
+/// equal that of `sh` for every kind of path.
 #[test]
 fn conditions_evaluated_without_a_shell_agree_with_the_shell() {
     let sandbox = StateSandbox::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
     std::os::unix::fs::symlink("file", sandbox.path("link")).expect("linked");
     std::os::unix::fs::symlink("none", sandbox.path("broken")).expect("linked");
 
-    let forms = [
+    let conditions = [
         "test -e @",
         "test -f '@'",
         "[ -d @ ]",
@@ -388,7 +396,7 @@ fn conditions_evaluated_without_a_shell_agree_with_the_shell() {
     // Build one state for each combination of condition and path. `@` is replaced by the path.
     let paths = ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"]
         .map(|name| sandbox.path(name));
-    let lines = forms
+    let lines = conditions
         .iter()
         .flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
     let lines: Vec<String> =
@@ -406,8 +414,11 @@ fn conditions_evaluated_without_a_shell_agree_with_the_shell() {
     }
 }
 
+/// Some arguments let a caller run arbitrary code through a harmless-looking function.
+/// `Invocation::nested` must then list `cmd.run`, so that the caller needs permission for it too.
 #[test]
 fn arguments_that_can_inject_code_require_permission_for_cmd_run() {
+    // Each case gives a call and whether it counts as containing a nested `cmd.run`.
     for (line, can_inject_code) in [
         ("state.apply web test=True", false),
         ("state.apply web pillar={}", true),

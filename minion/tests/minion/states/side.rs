@@ -23,16 +23,17 @@ pub fn salt_reference_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/salt").join(name)
 }
 
-/// Answers a JSON `question` with our state engine, in a temporary directory. `{tmp}` represents
-/// that directory in both question and answer. An error is returned as `{"refused": message}`.
+/// Runs `question`, a JSON request such as "render this SLS", in our state engine and returns the
+/// result as JSON. `{tmp}` represents a temporary directory in both. An error is returned as
+/// `{"refused": message}`.
 pub fn answer(question: &Value) -> Value {
     let dir = tempfile::tempdir().expect("a directory");
     let tmp = dir.path().to_str().expect("UTF-8");
     let replaced = |value: &Value, old, new| {
         serde_json::from_str(&value.to_string().replace(old, new)).expect("JSON")
     };
-    let side = ComparisonCase::new(replaced(question, "{tmp}", tmp), dir.path());
-    replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
+    let case = ComparisonCase::new(replaced(question, "{tmp}", tmp), dir.path());
+    replaced(&case.answer().unwrap_or_else(refusal), tmp, "{tmp}")
 }
 
 /// Describes the first difference between Salt's answer and ours, with its JSON path. The order of
@@ -81,7 +82,8 @@ fn merge_objects(maps: &[&Value]) -> Map {
     maps.iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
 }
 
-/// One JSON question, with the setup that our state engine needs to answer it.
+/// One JSON request of a comparison with stock Salt, such as "render this SLS", with the setup that
+/// our state engine needs to run it.
 struct ComparisonCase {
     question: Value,
     context: Context,
@@ -90,8 +92,8 @@ struct ComparisonCase {
 }
 
 impl ComparisonCase {
-    /// Writes the state files and pillar files of `question` into `dir`, and prepares a minion with
-    /// the reference grains.
+    /// Writes the state files and pillar files of the JSON request `question` into `dir`, and
+    /// prepares a minion with the grains from `jepsen/salt/grains.json`.
     fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] =
@@ -128,8 +130,8 @@ impl ComparisonCase {
         Engine::new(self.context.clone(), self.settings.clone(), self.dir.join("data"))
     }
 
-    /// Performs the operation that the question's `do` field names, and returns the result in the
-    /// JSON format of `salt-side`.
+    /// Performs the operation that the JSON request names in its `do` field. Returns the result in
+    /// the format of `salt-side`, the script that runs the same request in stock Salt.
     fn answer(&self) -> Answer {
         let question = &self.question;
         let engine = self.engine();
@@ -146,14 +148,17 @@ impl ComparisonCase {
         };
 
         match text(&question["do"]) {
+            // Parse YAML texts.
             "load" => each("texts", "data", &|item| {
                 Ok(to_answer_json(&data::load(text(item), true).map_err(error_text)?))
             }),
+            // Serialize data as YAML.
             "dump" => each("data", "texts", &|item| {
                 let style = YamlStyle::from_options(&merge_objects(&[&question["options"]]))
                     .map_err(|error| error.to_string())?;
                 Ok(data::dump(&parse_exact(text(item)), style).map_err(error_text)?.into())
             }),
+            // Render Jinja snippets. A bare expression is first wrapped in `{{ }}`.
             "jinja" => each("expressions", "texts", &|item| {
                 let item = text(item);
                 let source = if item.contains("{{") || item.contains("{%") {
@@ -166,6 +171,7 @@ impl ComparisonCase {
                     .map_err(error_text)?
                     .into())
             }),
+            // Render file templates from the state tree.
             "template" => each("sources", "texts", &|item| {
                 let path = text(item);
                 let name = question["name"].as_str().unwrap_or("/etc/example");
@@ -190,6 +196,7 @@ impl ComparisonCase {
                     .map_err(error_text)?
                     .into())
             }),
+            // Render SLS files to data.
             "render" => each("sls", "data", &|item| {
                 Ok(to_answer_json(
                     &renderer
@@ -199,6 +206,7 @@ impl ComparisonCase {
                         .data,
                 ))
             }),
+            // Compile SLS files to low states, either for several runs or for one.
             "lowstate" if question["runs"].is_array() => {
                 each("runs", "lows", &|names| self.low_state(list(names)))
             }
@@ -213,7 +221,7 @@ impl ComparisonCase {
     fn low_state(&self, names: &[Value]) -> Answer {
         let engine = self.engine();
         let renderer = engine.renderer().map_err(error_text)?;
-        let wanted = match names {
+        let selections = match names {
             [] => top::select(&renderer, TOP_FILE, self.settings.options["saltenv"].as_str())
                 .map_err(error_text)?,
             _ => names
@@ -226,7 +234,7 @@ impl ComparisonCase {
                 .collect(),
         };
 
-        let low = High::gather(&renderer, &wanted).and_then(High::compile);
+        let low = High::gather(&renderer, &selections).and_then(High::compile);
         Ok(to_answer_json(
             &low.map_err(|errors| {
                 errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")
@@ -235,8 +243,8 @@ impl ComparisonCase {
         ))
     }
 
-    /// Runs `state.apply` on the question's SLS files, as a dry run unless its `test` field is
-    /// `false`. Returns a summary of each state's result.
+    /// Runs `state.apply` on the SLS files of this case's JSON request, as a dry run unless its
+    /// `test` field is `false`. Returns a summary of each state's result.
     fn apply(&self, engine: &Engine) -> Answer {
         let keywords = merge_objects(&[
             &json!({"mods": self.question["sls"], "test": self.question["test"] != false}),
@@ -295,8 +303,9 @@ fn write_roots(dir: PathBuf, files: &Value, more: &Value) -> EnvironmentRoots {
     others.chain([(BASE.into(), [vec![dir], paths(more)].concat())]).collect()
 }
 
-/// Converts `value` to the JSON form that answers use. Values that JSON cannot express are wrapped
-/// as `{"<float>": …}`, `{"<bytes>": …}` or, for mappings with non-string keys, `{"<map>": …}`.
+/// Converts `value` to JSON for comparison with stock Salt. Values that JSON cannot express are
+/// wrapped as `{"<float>": …}`, `{"<bytes>": …}` or, for mappings with non-string keys,
+/// `{"<map>": …}`.
 #[allow(
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"

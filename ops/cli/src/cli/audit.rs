@@ -82,8 +82,8 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     Ok(0)
 }
 
-/// Prints the audit entries that `master` received within the last `since`, such as changes to
-/// masters, tokens, keys and settings. Entries about jobs are left out.
+/// Prints the audit entries for requests that `master` received no longer than `since` ago, such as
+/// changes to masters, tokens, minion keys and settings. Entries about jobs are left out.
 pub(super) async fn show_via(
     master: MasterId,
     since: Duration,
@@ -142,8 +142,8 @@ async fn fetch_entries(
 
 /// Verifies the hash chain of the entire audit log, prints the result and returns the exit code.
 ///
-/// The chain is checked against the head that came with the first page. Entries that are added
-/// during the check are ignored.
+/// The chain must end at the newest entry and hash that the master reported in its first response.
+/// Entries that are added during the check are ignored.
 async fn verify(session: &mut Session) -> Result<u8, CliError> {
     let mut chain = ChainVerifier::default();
     let mut after = 0;
@@ -152,14 +152,15 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
 
     // Feed the entries into the chain page by page, until it breaks or reaches the head.
     let verdict = loop {
-        let number = after.to_string();
+        let cursor = after.to_string();
         let answer = session
             .client
-            .get("/v1/audit", &query(&[("after", &number), ("limit", VERIFY_PAGE_SIZE)]))
+            .get("/v1/audit", &query(&[("after", &cursor), ("limit", VERIFY_PAGE_SIZE)]))
             .await?;
         let page: AuditPage = session.unwrap_response(answer)?;
         let head = *head.get_or_insert(page.head);
 
+        // Only entries up to the head count. `pushed` is the first error in the chain, if any.
         let covered = page.entries.iter().take_while(|entry| entry.number <= head.last);
         let pushed = covered.clone().try_for_each(|entry| chain.push(entry));
         read += covered.count() as u64;

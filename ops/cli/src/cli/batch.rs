@@ -45,7 +45,8 @@ pub(crate) fn progress_line(batch: &BatchView) -> String {
     )
 }
 
-/// Returns the state of `job` for a job list: `open`, `done`, or `paused` for a paused batch.
+/// Returns the label for the state of `job` in a job list: `open`, `done`, or `paused` for a paused
+/// batched job.
 pub(super) fn state_label(job: &JobSummary) -> &'static str {
     let paused = job.batch.is_some_and(|batch| batch.status.paused);
     if job.state == JobState::Open && paused { "paused" } else { state_word(job.state) }

@@ -61,7 +61,8 @@ pub enum EnrolmentCommand {
     },
 }
 
-/// Runs a `saltern enrolment` subcommand and returns the exit code.
+/// Runs a `saltern enrolment` subcommand and returns the exit code. An enrolment is a secret with
+/// which a new minion gets its key accepted automatically.
 ///
 /// Fails if the file of grain values is unreadable or empty, if a request fails, or if the output
 /// cannot be written.

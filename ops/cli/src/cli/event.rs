@@ -69,8 +69,8 @@ struct EventWatcher {
     tag: Glob,
     /// The number of events still to print, or `None` for no limit.
     remaining: Option<u64>,
-    /// The log index and position within that entry of the newest log event received, whether
-    /// printed or filtered out.
+    /// The position of the newest event received from the Raft log, whether printed or filtered
+    /// out: the index of its log entry, and its number among that entry's events.
     last: Option<(LogIndex, u32)>,
     /// The id of the event after which the next stream starts.
     from: Option<String>,
@@ -84,12 +84,15 @@ impl EventWatcher {
         let mut masters_with_gap = 0;
         let mut was_opened = false;
 
-        // Each iteration opens one stream and reads it until it breaks.
+        // Each iteration opens one stream and reads it until it breaks. `self.from` is the id of
+        // the last event, after which the next stream resumes. `break_reason` is `None` if no
+        // stream opened.
         loop {
             let break_reason =
                 match session.client.events("/v1/events", "", self.from.clone()).await {
                     Err(error @ ClientError::Unreachable { .. }) => {
-                        // Give up at once if no stream ever opened, and otherwise after many attempts.
+                        // Give up at once if no stream ever opened, and otherwise after many
+                        // attempts.
                         failures += 1;
                         if failures == ATTEMPTS_MAX || !was_opened {
                             session.screen.error(&error.to_string())?;
@@ -119,7 +122,8 @@ impl EventWatcher {
                         };
 
                         match serde_json::from_str::<Event>(&event.data) {
-                            // This master lacks some events. Try the others before accepting the gap.
+                            // This master lacks some events. Try the others before accepting the
+                            // gap.
                             Ok(decoded)
                                 if decoded.tag == GAP_TAG
                                     && masters_with_gap + 1 < session.client.server_count() =>
@@ -130,11 +134,13 @@ impl EventWatcher {
                             Ok(decoded) => {
                                 masters_with_gap = 0;
                                 self.from = event.id.or(self.from.take());
-                                if self.show(decoded, session)? {
+                                let is_count_reached = self.show(decoded, session)?;
+                                if is_count_reached {
                                     return Ok(0);
                                 }
                             }
-                            // Skip an unreadable event, because every master would send the same one.
+                            // Skip an unreadable event, because every master would send the same
+                            // one.
                             Err(error) => {
                                 let id = event.id.as_deref().unwrap_or("without an id");
                                 session.screen.warn(&format!(
@@ -172,8 +178,8 @@ impl EventWatcher {
         Ok(self.remaining == Some(0))
     }
 
-    /// Returns whether `event` was not received before, and records its position. Events that are
-    /// not in the log have revision 0 and always count as new.
+    /// Returns whether `event` was not received before, and records its position in the Raft log.
+    /// Events that do not come from the log have log index 0 and always count as new.
     fn is_new(&mut self, event: &Event) -> bool {
         if event.revision == LogIndex(0) {
             return true;

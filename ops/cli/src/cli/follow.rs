@@ -85,8 +85,9 @@ impl JobFollower {
         self.timer = Box::pin(sleep(self.timeout));
     }
 
-    /// Waits for the job's next event and adds it to `tally`, opening the event stream first if
-    /// necessary. A timeout, a broken stream and a signal are returned as values.
+    /// Waits for the job's next event and adds it to `tally`, the record of the job's returns.
+    /// Opens the event stream first if necessary. A timeout, a broken stream and a signal are
+    /// returned as values.
     ///
     /// Fails if the caller lacks permission to follow the job, or if showing the progress fails.
     pub async fn next(
@@ -94,13 +95,13 @@ impl JobFollower {
         tally: &mut Tally,
         session: &mut Session,
     ) -> Result<FollowEvent, CliError> {
-        let Self { path, events, timer: quiet, interrupt, broke, .. } = self;
+        let Self { path, events, timer, interrupt, broke, .. } = self;
 
         // After a broken stream, pause before reconnecting.
         if *broke {
             tokio::select! {
                 () = sleep(RECONNECT_PAUSE) => *broke = false,
-                () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+                () = &mut *timer => return Ok(FollowEvent::TimedOut),
                 code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
             }
             return Box::pin(self.next(tally, session)).await;
@@ -114,7 +115,7 @@ impl JobFollower {
                     opened = session.client.events(path, "", None) => {
                         opened.map_err(CliError::from)
                     }
-                    () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+                    () = &mut *timer => return Ok(FollowEvent::TimedOut),
                     code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
                 };
 
@@ -139,7 +140,7 @@ impl JobFollower {
             () = sleep(progress::POLL_INTERVAL), if self.progress.is_some() => {
                 return self.poll_progress(tally, session).await;
             }
-            () = &mut *quiet => return Ok(FollowEvent::TimedOut),
+            () = &mut *timer => return Ok(FollowEvent::TimedOut),
             code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
 
@@ -156,8 +157,10 @@ impl JobFollower {
         }
     }
 
-    /// Prints the progress of the job's state runs, and restarts the timeout if a minion is still
-    /// running states. The longer timeout of a batch with queued minions is left alone.
+    /// Prints which Salt states the job's minions are running. If any minion is still running
+    /// states, restarts the timeout for the next return.
+    ///
+    /// A batched job with queued minions has a longer timeout, which is not restarted.
     async fn poll_progress(
         &mut self,
         tally: &Tally,
@@ -183,10 +186,11 @@ impl JobFollower {
         FollowEvent::Broken(cause)
     }
 
-    /// Adds `event` to `tally`, adjusts the timeout, and returns the resulting step of the job.
+    /// Adds `event` to `tally`, the record of the job's returns, and adjusts the timeout for the
+    /// next return. Returns what the event changed.
     fn apply_event(&mut self, event: JobEvent, tally: &mut Tally) -> TallyUpdate {
-        let step = tally.handle_event(event);
-        match &step {
+        let update = tally.handle_event(event);
+        match &update {
             TallyUpdate::Returned(_) if !tally.has_queued_minions() => self.restart_timeout(),
             TallyUpdate::Batch(batch) => {
                 // While minions are queued, the next return may have to wait long for a free slot.
@@ -204,6 +208,6 @@ impl JobFollower {
             | TallyUpdate::Done => {}
         }
 
-        step
+        update
     }
 }

@@ -120,10 +120,10 @@ impl GlobalOptions {
         Ok(client)
     }
 
-    /// Returns the selected servers, each with its token and trusted CA.
+    /// Returns the servers that `--server` selects, each with its token and trusted CA.
     ///
     /// Fails with `Usage` if the number of servers is out of range, if the token or the CA file is
-    /// unreadable or invalid, or if an `tls_config` server is named without a CA.
+    /// unreadable or invalid, or if an `https` server is named without a CA.
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {

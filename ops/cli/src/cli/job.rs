@@ -245,6 +245,8 @@ impl Printable for JobDetailsPage {
         document(&self.0)
     }
 
+    /// Formats one job in Salt's nested style: its summary, its returns, and the minions that have
+    /// not returned.
     fn nested(&self) -> String {
         let mut entries = summary_fields(&self.0.summary);
         entries.insert("Master".into(), self.0.master.as_str().into());
@@ -367,15 +369,15 @@ impl Printable for KillResultPage {
     }
 
     fn nested(&self) -> String {
-        let KillResult { killed, not_started: spared, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: not_started_count, jid, targeted } = &self.0;
         let minions =
             |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
-        if *spared > 0 {
-            let spared = minions(cast::saturating::<usize>(*spared));
+        if *not_started_count > 0 {
+            let not_started_count = minions(cast::saturating::<usize>(*not_started_count));
             text.push_str(&format!(
-                "{spared} that had not accepted {shown} will not be given it.\n"
+                "{not_started_count} that had not accepted {shown} will not be given it.\n"
             ));
         }
 
@@ -392,9 +394,14 @@ impl Printable for KillResultPage {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KILLED", "SPARED", "JID", "TARGETED"]);
-        let KillResult { killed, not_started: spared, jid, targeted } = &self.0;
+        let KillResult { killed, not_started: not_started_count, jid, targeted } = &self.0;
         let jid = jid.map(|jid| jid.to_string()).unwrap_or_default();
-        table.row([killed.to_string(), spared.to_string(), jid, targeted.len().to_string()]);
+        table.row([
+            killed.to_string(),
+            not_started_count.to_string(),
+            jid,
+            targeted.len().to_string(),
+        ]);
         table
     }
 }

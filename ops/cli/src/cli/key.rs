@@ -101,8 +101,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Converts the arguments to the API's key selection. Fails if `--fingerprint` is combined with
-    /// a glob that is not a single minion id.
+    /// Converts the arguments to the API's selection of minion keys. Fails if `--fingerprint` is
+    /// combined with a glob that is not a single minion id.
     fn select(&self) -> Result<KeySelection, CliError> {
         Ok(match (&self.glob, self.digits()) {
             (Some(id), Some(fingerprint)) => {
@@ -125,7 +125,7 @@ impl Selection {
         self.fingerprint.as_ref().map(|digits| digits.replace(':', "").to_lowercase())
     }
 
-    /// Returns whether all keys are selected, either by `--all` or by a glob of only `*`.
+    /// Returns whether all minion keys are selected, either by `--all` or by a glob of only `*`.
     fn is_everything(&self) -> bool {
         let all = |glob: &String| !glob.is_empty() && glob.bytes().all(|byte| byte == b'*');
         self.fingerprint.is_none() && self.glob.as_ref().is_none_or(all)
@@ -172,7 +172,8 @@ impl Decision {
         }
     }
 
-    /// Describes the keys to which this decision applies, for the message that none matched.
+    /// Describes the minion keys to which this decision applies, for the message that none matched.
+    /// `include_decided` is whether keys that are no longer pending are included.
     fn eligible_keys(self, include_decided: bool) -> &'static str {
         match (self, include_decided) {
             (Self::Accept | Self::Reject, false) => {
@@ -200,14 +201,14 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
         KeyCommand::Show(selection) => {
             let mut keys = fetch_keys(session).await?;
             keys.retain(|key| selection.matches(key));
-            let found = !keys.is_empty();
+            let any_match = !keys.is_empty();
             session.screen.show(&KeyDetails(keys))?;
-            if !found {
+            if !any_match {
                 session
                     .screen
                     .error(&format!("The {} does not match any keys.", selection.description()))?;
             }
-            Ok(if found { 0 } else { EXIT_NO_MATCH })
+            Ok(if any_match { 0 } else { EXIT_NO_MATCH })
         }
         KeyCommand::Accept { selection, include_decided } => {
             decide(Decision::Accept, &selection, include_decided, session).await
@@ -218,7 +219,8 @@ pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliEr
         }
         KeyCommand::Delete { selection, yes } => {
             confirm(Decision::Delete, &selection, yes, session)?;
-            decide(Decision::Delete, &selection, true, session).await
+            let include_decided = true;
+            decide(Decision::Delete, &selection, include_decided, session).await
         }
     }
 }
@@ -228,8 +230,8 @@ async fn fetch_keys(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     session.unwrap_response(answer)
 }
 
-/// Prompts the operator to confirm `decision` if it applies to all keys and `--yes` was not given.
-/// Fails if the operator does not confirm.
+/// Prompts the operator to confirm `decision` if it applies to all minion keys and `--yes` was not
+/// given. Fails if the operator does not confirm.
 fn confirm(
     decision: Decision,
     selection: &Selection,
@@ -242,8 +244,11 @@ fn confirm(
     session.confirm(&format!("Every key would be {}.", decision.past_participle()))
 }
 
-/// Sends `decision` for the selected keys to the masters and prints the changes. Returns the exit
-/// code, which is `EXIT_NO_MATCH` if a specific selection changed no key.
+/// Sends `decision` for the selected minion keys to the masters and prints the changes. With
+/// `include_decided`, accepting or rejecting also applies to keys that are no longer pending.
+///
+/// Returns the exit code, which is `EXIT_NO_MATCH` if no key changed, unless all keys were
+/// selected.
 async fn decide(
     decision: Decision,
     selection: &Selection,
@@ -285,10 +290,10 @@ async fn decide(
     Ok(if selection.is_everything() { 0 } else { EXIT_NO_MATCH })
 }
 
-/// A list of keys, for printing in the format of `salt-key -L`.
+/// A list of minion keys, for printing in the format of `salt-key -L`.
 struct KeyList {
     keys: Vec<KeyView>,
-    /// The only state whose section is printed, or `None` for all sections.
+    /// The only key state whose section is printed, or `None` for all sections.
     only: Option<KeyStateFilter>,
 }
 
@@ -354,7 +359,7 @@ fn state_word(state: KeyState) -> &'static str {
     }
 }
 
-/// Keys with all of their details, for printing.
+/// Minion keys with all of their details, for printing.
 struct KeyDetails(Vec<KeyView>);
 
 impl Printable for KeyDetails {
@@ -395,7 +400,7 @@ impl Printable for KeyDetails {
     }
 }
 
-/// The keys that were accepted, rejected or deleted, for printing.
+/// The minion keys that were accepted, rejected or deleted, for printing.
 struct KeyChangesPage {
     decision: Decision,
     keys: Vec<KeyView>,

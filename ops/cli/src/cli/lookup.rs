@@ -88,11 +88,11 @@ pub async fn fetch_jobs(
     count: usize,
     session: &mut Session,
 ) -> Result<JobPage, CliError> {
-    let mut found = JobPage { jobs: Vec::new(), next: filter.before };
-    while found.jobs.len() < count {
+    let mut listed = JobPage { jobs: Vec::new(), next: filter.before };
+    while listed.jobs.len() < count {
         let parameters = [
-            ("limit", Some((count - found.jobs.len()).min(PAGE_MAX).to_string())),
-            ("before", found.next.map(|jid| jid.to_string())),
+            ("limit", Some((count - listed.jobs.len()).min(PAGE_MAX).to_string())),
+            ("before", listed.next.map(|jid| jid.to_string())),
             ("minion", filter.minion.clone()),
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),
@@ -108,14 +108,14 @@ pub async fn fetch_jobs(
         let response = session.client.get("/v1/jobs", &query(&present)).await?;
         let page: JobPage = session.unwrap_response(response)?;
 
-        found.jobs.extend(page.jobs.into_iter().filter(&predicate));
-        found.next = page.next;
+        listed.jobs.extend(page.jobs.into_iter().filter(&predicate));
+        listed.next = page.next;
         if page.next.is_none() {
             break;
         }
     }
 
-    Ok(found)
+    Ok(listed)
 }
 
 /// Fetches a job with all of its returns, page by page.
@@ -142,7 +142,8 @@ pub async fn fetch_job_outline(jid: JobId, session: &mut Session) -> Result<JobV
     fetch_job_page(jid, Ordinal(u32::MAX), session).await
 }
 
-/// Fetches one page of a job, with the returns that follow the minion ordinal `after`.
+/// Fetches a job with one page of its returns. Returns are sorted by the minion's number in the
+/// cluster (its ordinal), and the page begins after the number `after`.
 async fn fetch_job_page(
     jid: JobId,
     after: Ordinal,
@@ -153,8 +154,8 @@ async fn fetch_job_page(
     session.unwrap_response(response)
 }
 
-/// Fetches the job from a master and adds to `tally` the results that the event stream did not
-/// deliver. Returns the minions whose returns are new.
+/// Fetches the job from a master and adds to `tally`, the client's record of the job's returns,
+/// those that the event stream did not deliver. Returns the minions whose returns are new.
 ///
 /// Fails if the job cannot be fetched.
 pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<MinionId>, CliError> {

@@ -10,7 +10,7 @@ use clap_mangen::roff::{Roff, roman};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Writes the page of each command into `dir`, and returns the paths of the pages.
+/// Writes the manual page of each command into `dir`, and returns the paths of the pages.
 ///
 /// Creates `dir` if it is missing. Fails if the directory or a page cannot be written.
 pub fn write(commands: &[Command], dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -25,7 +25,7 @@ pub fn write(commands: &[Command], dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(written)
 }
 
-/// Renders the page of one program, in the language of man(7).
+/// Renders the manual page of one program, in the language of man(7).
 fn page(mut command: Command) -> io::Result<String> {
     command.build();
     let man = Man::new(command.clone())
@@ -63,7 +63,8 @@ fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|sub| sub.get_name() != "help" && !sub.is_hide_set())
 }
 
-/// Writes a subsection for `command`, or one for each of its subcommands if it has any.
+/// Writes a subsection of a manual page for `command`, or one for each of its subcommands if it has
+/// any.
 fn write_subcommand(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     if visible_subcommands(command).next().is_some() {
         return visible_subcommands(command).try_for_each(|sub| write_subcommand(sub, out));
@@ -106,7 +107,8 @@ fn write_own_options(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes `text` with its line breaks and indentation, as examples and tables need them.
+/// Writes `text` into a manual page, keeping its line breaks and indentation, as examples and
+/// tables require.
 fn write_verbatim(text: &str, out: &mut Vec<u8>) -> io::Result<()> {
     Roff::new()
         .control("PP", [])
@@ -137,7 +139,7 @@ mod tests {
 
         assert!(
             !text.lines().any(|line| line.starts_with('\'')),
-            "a line would be taken for a command"
+            "roff would treat a line that starts with an apostrophe as a command"
         );
 
         for salt_command in SaltCommand::ALL {

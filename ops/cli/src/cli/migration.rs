@@ -123,7 +123,11 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
 /// Fails if a directory is unreadable, `saltern-minion` cannot be run, or the output or the JUnit
 /// file cannot be written.
 pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, CliError> {
-    let StateCommand::Test { sls, file_root, site, render_only, here, junit } = command;
+    let StateCommand::Test { sls, file_root, site: render_options, render_only, here, junit } =
+        command;
+
+    // The tests only render the states, apply them to this host, or apply them to a temporary
+    // overlay of its root file system.
     let task = match (render_only, here) {
         (true, _) => "test-rendering",
         (false, true) => "test-here",
@@ -131,7 +135,7 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
     };
 
     // `saltern-minion` runs the tests. If it fails, it has already printed the reason.
-    let mut command = site.command(task, &file_root)?;
+    let mut command = render_options.command(task, &file_root)?;
     command.arg("--").args(sls);
     let cases = match run_and_parse(command).await? {
         Ok(cases) => StateTestResults(cases),
@@ -218,6 +222,8 @@ impl Printable for Assessment {
         document(self)
     }
 
+    /// Formats the assessment of a state tree for the operator: the built-in functions that it
+    /// uses, the findings, and the verdict on whether it is ready for Saltern.
     fn nested(&self) -> String {
         let minions = if let [id] = &self.minions[..] {
             sanitize(id)

@@ -40,9 +40,9 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     let response = session.client.get("/v1/mine", &parameters).await?;
     let entries: Vec<MineEntry> = session.unwrap_response(response)?;
 
-    let found = !entries.is_empty();
+    let has_values = !entries.is_empty();
     session.screen.show(&MineEntries(entries))?;
-    if !found {
+    if !has_values {
         session
             .screen
             .note(&format!("No minion that {target} matches has published {function}."))?;
@@ -50,7 +50,7 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
 
     let code =
         lookup::report_unmatched(&lookup::find_unmatched_ids(&target, session).await?, session)?;
-    Ok(if found { code } else { EXIT_NO_MATCH })
+    Ok(if has_values { code } else { EXIT_NO_MATCH })
 }
 
 /// The mine values to print, one for each minion.

@@ -285,8 +285,10 @@ impl CliError {
     }
 }
 
-/// Runs a parsed command line, prints any error and returns the exit code of the process. `aliases`
-/// returns the command definitions that this program has under Salt's names, for the manual pages.
+/// Runs a parsed command line, prints any error and returns the exit code of the process.
+///
+/// `aliases` returns the definitions of the Salt-compatible commands, such as `salt-key`, for which
+/// `saltern man` also writes manual pages.
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
@@ -351,7 +353,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
 }
 
 impl Command {
-    /// Returns whether the command sends a write under a request id.
+    /// Returns whether the command sends a write with a request id, which `--request-id` can set to
+    /// repeat the write safely.
     fn takes_request_id(&self) -> bool {
         let Self::Asks(command) = self else { return false };
 

@@ -42,8 +42,8 @@ pub struct PillarSelection {
 /// be written.
 pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, CliError> {
     let (PillarSelection { minion, pillarenv }, key) = match command {
-        PillarCommand::Show(whose) => (whose, None),
-        PillarCommand::Explain { whose, key } => (whose, Some(key)),
+        PillarCommand::Show(selection) => (selection, None),
+        PillarCommand::Explain { whose: selection, key } => (selection, Some(key)),
     };
 
     let parameters = [("key", &key), ("pillarenv", &pillarenv)];

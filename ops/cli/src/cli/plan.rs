@@ -230,10 +230,11 @@ async fn has_working_minion(jid: JobId, session: &mut Session) -> Result<bool, C
         .any(|minion| minion.presence == Presence::Connected && pending.contains(&minion.id)))
 }
 
-/// Fetches and prints the changes of a job, followed by a hint at the next command to run.
+/// Fetches and prints the state changes that the job `id` made or would make, followed by a hint at
+/// the next command to run.
 ///
-/// Returns the exit code: 1 if anything failed or `drift` found drift, `EXIT_MISSING` if a minion
-/// did not return, and otherwise 0.
+/// Returns the exit code: 1 if anything failed or `drift` found drift (a host that no longer
+/// matches its states), `EXIT_MISSING` if a minion did not return, and otherwise 0.
 async fn show_changes(
     command: &PlanCommand,
     id: PlanId,
@@ -281,11 +282,12 @@ async fn show_changes(
     })
 }
 
-/// Reduces `report` to the drifted and the failed states, for `saltern drift`.
+/// Reduces `report` to the drifted and the failed states, for `saltern drift`. A state has drifted
+/// if the minion has changed since the state was last applied.
 ///
-/// Does nothing if no change is intended or recurring, because all other changes then only follow
-/// from the drift or the failures. Otherwise also removes the plan id, so that a plan that is only
-/// partly shown is not offered for applying.
+/// Does nothing unless some change has the cause `Intended` or `Recurring`, because all other
+/// changes only follow from the drift or the failures. If changes are removed, so is the plan id,
+/// so that a plan that is only partly shown is not offered for applying.
 fn retain_drift(report: &mut JobChanges) {
     let has_other_changes = report.changes.iter().any(|change| {
         matches!(change.state.cause, Some(ChangeCause::Intended | ChangeCause::Recurring))
@@ -294,17 +296,18 @@ fn retain_drift(report: &mut JobChanges) {
         return;
     }
 
-    let others = report
+    let unchanged_minions = report
         .changes
         .extract_if(.., |change| !change.state.is_drift() && !change.state.status.is_failure());
-    let mut others: BTreeSet<_> = others.flat_map(|change| change.minions).collect();
+    let mut unchanged_minions: BTreeSet<_> =
+        unchanged_minions.flat_map(|change| change.minions).collect();
     report.plan = None;
 
     // A minion counts as unchanged if all of its changes were removed.
     for minion in report.changes.iter().flat_map(|change| &change.minions) {
-        others.remove(minion);
+        unchanged_minions.remove(minion);
     }
 
-    report.unchanged.extend(others);
+    report.unchanged.extend(unchanged_minions);
     report.unchanged.sort();
 }

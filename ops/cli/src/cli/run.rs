@@ -184,6 +184,7 @@ async fn wait_and_report(
         session.screen.note(&format!("jid: {}", submitted.jid))?;
     }
 
+    // The tally records which minions have returned, and with what.
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let end = follow_job(arguments, &mut tally, session).await?;
     if let WaitEnd::Interrupted(code) = end {
@@ -299,12 +300,12 @@ fn show_return(
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
-    let run = Highstate::default().with_sources().format_return(
+    let highstate = Highstate::default().with_sources().format_return(
         minion.as_str(),
         &view.value,
         !view.success,
     );
-    run.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
+    highstate.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
 fn nested_missing(missing: &MissingMinion) -> String {
@@ -312,8 +313,8 @@ fn nested_missing(missing: &MissingMinion) -> String {
     nested::entry(missing.minion.as_str(), &Value::from(text), nested::FAILED)
 }
 
-/// Prints the final output after the wait: the results not printed yet, then hints, the summary and
-/// error messages.
+/// Prints the output that follows the wait for a job's returns: the results in `tally` that are not
+/// printed yet, then hints, the summary and error messages.
 fn print_final_report(
     arguments: &RunArguments,
     tally: &Tally,

@@ -85,6 +85,8 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
             let value = Some(read_value(&arguments.name)?);
             update_secret(SetSecret { value, name: arguments.name, readers }, session).await?;
         }
+
+        // Change who may read the secret, and keep its value.
         SecretCommand::Give(arguments) => {
             let readers = Some(arguments.readers()?);
             update_secret(SetSecret { readers, name: arguments.name, value: None }, session)

@@ -13,9 +13,10 @@ pub struct Session {
     pub client: Client,
     /// The command's standard output and standard error.
     pub screen: Screen,
-    /// Whether the warning about a stale response has been printed.
+    /// Whether the warning that a response is stale, because its master has no quorum, has been
+    /// printed.
     warned_stale: bool,
-    /// Whether to print the revision and time of each response.
+    /// Whether to print how current each response is: its Raft log index and its time.
     shows_as_of: bool,
 }
 
@@ -31,7 +32,8 @@ impl Session {
         Self { client, screen, warned_stale: false, shows_as_of: false }
     }
 
-    /// Makes the session print the revision, time and master of every later response.
+    /// Makes the session print how current every later response is: its Raft log index, its time
+    /// and the master that sent it.
     pub fn show_as_of(&mut self) {
         self.shows_as_of = true;
     }
@@ -44,7 +46,7 @@ impl Session {
     /// Returns the value of an API response, and warns if it may be stale because the master has no
     /// quorum. The warning is printed at most once for each command.
     ///
-    /// After [`Self::show_as_of`], also prints the revision and time of the response.
+    /// If [`Self::show_as_of`] was called, also prints the Raft log index and time of the response.
     ///
     /// Fails only if output cannot be written.
     pub fn unwrap_response<T>(&mut self, response: Answer<T>) -> Result<T, CliError> {

@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest wait for the next chunk of an archive download. It is long because a master first
+/// The longest wait for the next chunk of a backup download. It is long because a master first
 /// copies its replicated state, which may be large.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -137,7 +137,7 @@ pub async fn run(
     Ok(0)
 }
 
-/// Downloads the archive in `reply` to `FILE.part`, verifies it, and renames it to `file`.
+/// Downloads the backup archive in `reply` to `FILE.part`, verifies it, and renames it to `file`.
 ///
 /// Removes the partial file if the download fails or a signal interrupts it. `server` names the
 /// master in error messages.
@@ -360,7 +360,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("archive");
         std::fs::write(&file, SMALL).expect("written");
-        let verified = verify_archive(&file).expect("whole");
+        let verified = verify_archive(&file).expect("the archive is intact");
         let page = ArchiveOutput { file: file.clone(), verified };
         let text = crate::output::style::strip_colors(&crate::output::text(&page, Format::Nested));
         assert!(
@@ -373,8 +373,8 @@ mod tests {
         let at = SMALL.len() - 100;
         corrupted[at] ^= 1;
         std::fs::write(&file, corrupted).expect("written");
-        let error = verify_archive(&file).expect_err("bent");
-        assert_eq!(error.exit_code(), 65);
+        let error = verify_archive(&file).expect_err("the archive is corrupted");
+        assert_eq!(error.exit_code(), crate::cli::EXIT_DATA);
         assert!(error.to_string().contains("section 3"), "{error}");
 
         // A truncated file and a missing file have their own errors.

@@ -32,7 +32,7 @@ pub struct Tally {
     batch: Option<BatchView>,
 }
 
-/// The effect that one job event had on a [`Tally`].
+/// The effect that one job event had on a [`Tally`], the CLI's record of a job's returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TallyUpdate {
     /// The job's batch advanced, or was paused, resumed or ended.
@@ -48,8 +48,8 @@ pub enum TallyUpdate {
 }
 
 impl Tally {
-    /// Creates the tally of a newly submitted job, with no returns yet. Listed ids that matched no
-    /// accepted minion count as missing from the start.
+    /// Creates the record of returns for a newly submitted job, with no returns yet. Minion ids
+    /// that the target lists but that match no accepted minion count as missing from the start.
     pub fn new(function: String, submitted: SubmittedJob) -> Self {
         let missing: BTreeMap<_, _> = submitted
             .unmatched
@@ -86,14 +86,14 @@ impl Tally {
         }
     }
 
-    /// Returns whether the job's batch is not paused and still has minions waiting for a slot,
-    /// according to the latest batch event.
+    /// Returns whether this is a batched job that is not paused and still has minions waiting for
+    /// their turn, according to the latest batch event.
     pub fn has_queued_minions(&self) -> bool {
         self.batch.is_some_and(|batch| batch.held > 0 && !batch.status.paused)
     }
 
-    /// Merges the job as fetched from a master into the tally. Returns the minions whose returns
-    /// are new, sorted by id.
+    /// Records the returns and missing minions in `view`, the job as fetched from a master. Returns
+    /// the minions whose returns are new, sorted by id.
     pub fn handle_view(&mut self, view: JobView) -> Vec<MinionId> {
         let mut new = Vec::new();
         for (minion, view) in view.returns {

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The shortest pause between two runs. Listing all jobs twenty times a second would overload a
-/// master.
+/// The shortest pause between two runs of a command under `--watch`. Listing all jobs twenty times
+/// a second would overload a master.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The error message for a command that `--watch` cannot repeat.
@@ -62,7 +62,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
 /// client.
 ///
 /// The command must only read, and its result must be able to change. This excludes the commands
-/// that read an archive or list the drill scenarios.
+/// that read a backup archive or list the built-in failure scenarios.
 pub(super) fn is_watchable_standalone(command: &Command) -> bool {
     matches!(
         command,
@@ -172,6 +172,8 @@ mod tests {
     use super::*;
     use clap::Parser;
 
+    /// `--watch` repeats a command, so it accepts only commands that read. `Command::Asks` holds
+    /// the commands that run in an API session.
     #[test]
     fn only_read_only_commands_can_be_watched() {
         let can_be_watched = |line: &str| {

@@ -46,8 +46,8 @@ pub struct SaltFormat {
     /// The number of spaces per level of JSON. The default is 4 as in Salt, and a negative number
     /// selects a single line.
     pub indent: Option<i32>,
-    /// The options for displaying the returns of state runs. If `None`, these returns are formatted
-    /// like any other value.
+    /// The options for displaying the returns of Salt state runs such as `state.apply`. If `None`,
+    /// these returns are formatted like any other value.
     pub states: Option<Highstate>,
 }
 
@@ -209,6 +209,8 @@ mod tests {
         );
     }
 
+    /// The arguments of `check` are the outputter, the value of `--out-indent`, the data and Salt's
+    /// output. A negative indent puts JSON on one line.
     #[test]
     fn every_outputter_matches_salts_output() {
         let value = json!({"web-a": {"up": [true, null], "it's": "a\nb"}});

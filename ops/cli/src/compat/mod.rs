@@ -62,8 +62,8 @@ impl SaltCommand {
         }
     }
 
-    /// Returns the flags of this Salt program that Saltern does not support, apart from those that
-    /// no program supports.
+    /// Returns the unsupported flags that are specific to this Salt program. Those common to all
+    /// programs are in [`REFUSED_BY_ALL`].
     pub fn unsupported_flags(self) -> &'static [UnsupportedFlag] {
         match self {
             Self::Salt => salt::REFUSED,
@@ -268,7 +268,8 @@ struct EnvironmentGlobals {
     global: GlobalOptions,
 }
 
-/// Creates a session with the masters that the environment variables name.
+/// Creates a client session with the masters that `SALTERN_SERVER` and the related environment
+/// variables name. `common` selects where output goes.
 fn session_from_environment(
     common: &CommonOptions,
     entropy: Arc<dyn Entropy>,

@@ -197,6 +197,8 @@ impl Arguments {
 
         let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
         let target = Target { kind, expression };
+
+        // Compile the target only to validate it.
         match target.job_matcher(&mut Budget::full()) {
             Ok(_) => Ok(target),
             Err(error) => Err(CliError::Usage(error.to_string())),
@@ -293,6 +295,9 @@ async fn wait_and_report(
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let followed =
         follow_job(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
+
+    // `followed` is `Ok(None)` if the wait ended normally, and `Ok(Some(exit code))` after a
+    // signal.
     let Some(interruption) = followed.transpose() else {
         return print_final_report(arguments, &tally, session);
     };
@@ -317,8 +322,9 @@ async fn wait_and_report(
     Ok(code)
 }
 
-/// Follows the job and prints its returns. Stops when the job is done, or when `timeout` passes
-/// without news and no missing minion is running the job.
+/// Follows the job, records its returns in `tally` and prints them. Stops when the job is done, or
+/// when `timeout` passes without an event and none of the minions that have yet to return is
+/// running the job.
 ///
 /// Returns the exit code if a signal interrupted the wait, and otherwise `None`.
 async fn follow_job(
@@ -354,6 +360,8 @@ async fn follow_job(
                     session.screen.note(&batch::progress_line(&progress))?;
                 }
             }
+
+            // Nothing is printed for these. A broken stream is reopened by the next call.
             FollowEvent::Step(TallyUpdate::GivenUp(_) | TallyUpdate::Ignored)
             | FollowEvent::Broken(_) => {}
             FollowEvent::Step(TallyUpdate::Done) => {
@@ -374,8 +382,9 @@ async fn follow_job(
     }
 }
 
-/// Returns whether a missing minion is not offline and is running the job or is queued for it in a
-/// batch. Salt would find a running minion with `saltutil.find_job` and keep waiting.
+/// Returns whether a minion that has not returned is still worth waiting for: it is online, and
+/// either runs the job or is queued for it in a batch. Salt finds this out with
+/// `saltutil.find_job`.
 fn is_running(missing: &MissingMinion) -> bool {
     let offline = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
     matches!(missing.state, Progress::Accepted | Progress::Held) && !offline
@@ -394,8 +403,8 @@ async fn fetch_missed_returns(
     Ok(())
 }
 
-/// Returns the minions that have been given a slot in the batch and are not in `announced` yet, and
-/// adds them to it.
+/// Returns the minions of a batch job that have been allowed to start and are not in `announced`
+/// yet, and adds them to that set.
 ///
 /// Minions that have already returned are not included. They are announced together with their
 /// return.

@@ -114,6 +114,8 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         .and_then(|code| u8::try_from(code).ok())
         .unwrap_or(crate::cli::EXIT_INTERNAL);
 
+    // Print the return value under the name `local`, as Salt does. A non-zero exit code marks it as
+    // failed.
     match serde_json::from_slice::<Value>(&output.stdout) {
         Ok(value) => {
             screen.write_data(&arguments.common.form().for_function(&arguments.function).entry(

@@ -26,15 +26,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The number of file bytes in one job. Encoded as base64, they fit into a job even with the
-/// longest possible target.
+/// The number of file bytes that one `cp.recv_chunked` job carries. Encoded as base64, they stay
+/// within the size limit of a job even with the longest possible target expression.
 const CHUNK_BYTES: usize = 120 * 1024;
 
 /// The maximum total number of bytes that one command copies.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// The minimum number of bytes that each file or directory counts towards [`BYTES_MAX`], because
-/// each needs a job of its own.
+/// The minimum number of bytes that each copied file or directory counts towards the total size
+/// limit [`BYTES_MAX`], because even an empty one needs a job of its own.
 const ENTRY_BYTES: u64 = 16 << 10;
 
 /// The flags of `salt-cp` that Saltern does not support.
@@ -108,10 +108,11 @@ struct CopyJobs {
 }
 
 impl CopyJobs {
-    /// Reads all sources and splits them into jobs. Fails with `Input` if a source is unreadable or
-    /// has a forbidden link, or if the total is too large.
+    /// Reads the files and directories to copy, and splits them into jobs. Fails with `Input` if
+    /// one is unreadable or has a symbolic link that leads outside the allowed paths, or if the
+    /// total is too large.
     fn from_arguments(arguments: &Arguments) -> Result<Self, CliError> {
-        let mut parts = Self { with_modes: arguments.chunked, ..Self::default() };
+        let mut jobs = Self { with_modes: arguments.chunked, ..Self::default() };
         let links = crate::cli::files::link_rules(
             arguments.sources.clone(),
             arguments.link_target.clone(),
@@ -124,14 +125,14 @@ impl CopyJobs {
             }
 
             Boundary::new(source, &links, &[])
-                .and_then(|boundary| parts.add(&boundary, source, Path::new(""), &dest))
+                .and_then(|boundary| jobs.add(&boundary, source, Path::new(""), &dest))
                 .map_err(|error| CliError::Input {
                     path: source.clone(),
                     cause: error.to_string(),
                 })?;
         }
 
-        Ok(parts)
+        Ok(jobs)
     }
 
     /// Adds the jobs that copy the file or directory `source` to `dest`, recursively.
@@ -217,6 +218,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
     for keywords in CopyJobs::from_arguments(&arguments)?.keywords {
+        // The inner `Err` holds the exit code of a signal that interrupted the wait.
         let tally = match send_chunk(&target, &keywords, arguments.timeout, session).await? {
             Ok(tally) => tally,
             Err(interrupted) => return Ok(interrupted),
@@ -257,7 +259,8 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     Ok(code)
 }
 
-/// Submits the `cp.recv_chunked` job for one chunk, waits for it and returns its results. Returns
+/// Submits the `cp.recv_chunked` job for one chunk of a file, waits for it and returns its results.
+/// `keywords` are the job's keyword arguments, which contain the chunk. Returns
 /// `Ok(Err(exit_code))` if a signal interrupts the wait.
 async fn send_chunk(
     target: &Target,

@@ -135,12 +135,13 @@ enum KeyCategory {
     All,
 }
 
-/// One section of the key list, which holds the keys in one state.
+/// One section of `salt-key`'s listing, such as "Accepted Keys:", with the minion keys in that
+/// state.
 struct Section {
     listing: KeyCategory,
     state: KeyState,
     heading: &'static str,
-    /// The section's key in JSON and other structured output.
+    /// The section's field name in JSON and other structured output, such as `minions_pre`.
     name: &'static str,
     style: Style,
 }
@@ -242,11 +243,11 @@ fn list_keys(
     // Build both the nested text and the structured document. `--out` selects one below.
     let mut text = String::new();
     let mut document = Map::new();
-    let mut found = false;
+    let mut any_key_matched = false;
     for section in sections {
         let section_keys: Vec<&KeyView> =
             keys.iter().filter(|key| key.state == section.state).filter(matches_glob).collect();
-        found |= !section_keys.is_empty();
+        any_key_matched |= !section_keys.is_empty();
 
         // Salt prints the headings of empty sections in key lists, but not in fingerprint lists.
         if !with_fingerprints || !section_keys.is_empty() {
@@ -276,7 +277,7 @@ fn list_keys(
         document.insert(section.name.into(), section_value);
     }
 
-    if glob.is_some() && !found {
+    if glob.is_some() && !any_key_matched {
         session
             .screen
             .error(&no_match_message(arguments.finger.as_deref().unwrap_or_default(), "keys"))?;
@@ -300,7 +301,8 @@ fn colon_fingerprint(key: &KeyView) -> String {
     digits.chunks(2).map(|pair| pair.iter().collect::<String>()).collect::<Vec<_>>().join(":")
 }
 
-/// Returns Salt's message for a glob that matches none of the keys that `description` names.
+/// Returns Salt's message for a glob that matches no minion key. `description` names the kind of
+/// keys that were searched, such as "unaccepted keys".
 fn no_match_message(glob: &str, description: &str) -> String {
     format!("The key glob '{glob}' does not match any {description}.")
 }

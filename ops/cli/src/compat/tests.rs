@@ -37,6 +37,8 @@ fn clap_definitions_are_valid_and_have_examples() {
     }
 }
 
+/// Checks that the Salt-compatible programs parse the command lines that Salt users commonly type,
+/// and reject malformed ones. No command is run.
 #[test]
 fn common_salt_command_lines_parse_and_invalid_ones_fail() {
     for line in [
@@ -82,7 +84,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt -b 0 * test.ping",
         "salt-call",
     ] {
-        assert!(parse(line).is_err(), "{line} was taken");
+        assert!(parse(line).is_err(), "{line} should have been rejected");
     }
 }
 
@@ -97,14 +99,14 @@ fn unsupported_salt_flag_is_rejected_with_advice() {
     ] {
         let error = parse(line).expect_err(line);
         assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");
-        let Some(ContextValue::String(found)) = error.get(ContextKind::InvalidArg) else {
+        let Some(ContextValue::String(unknown_flag)) = error.get(ContextKind::InvalidArg) else {
             panic!("{line}: {error}")
         };
 
         let salt_command = salt_command_from_path(line.split(' ').next().expect("a word"))
             .expect("a Salt command");
-        let refused = find_unsupported_flag(salt_command, found)
-            .unwrap_or_else(|| panic!("{line}: {found} is not known"));
+        let refused = find_unsupported_flag(salt_command, unknown_flag)
+            .unwrap_or_else(|| panic!("{line}: {unknown_flag} is not known"));
         assert!(
             refused.flags.contains(&flag) && refused.instead.contains(expected_advice),
             "{line}: {refused:?}"
@@ -112,10 +114,14 @@ fn unsupported_salt_flag_is_rejected_with_advice() {
     }
 }
 
+/// Each Salt-compatible program has a list of Salt flags that it refuses. Checks that none of them
+/// is also a flag that its parser accepts.
 #[test]
 fn no_flag_is_both_supported_and_listed_as_unsupported() {
     for salt_command in SaltCommand::ALL {
         let command = salt_command.command();
+
+        // Collect every short and long spelling that the parser accepts.
         let mut supported: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
         for argument in command.get_arguments() {
             supported.extend(
@@ -138,7 +144,7 @@ fn no_flag_is_both_supported_and_listed_as_unsupported() {
         for flag in salt_command.unsupported_flags().iter().flat_map(|refused| refused.flags) {
             assert!(
                 !supported.contains(&(*flag).to_owned()),
-                "{} takes {flag} and refuses it",
+                "{} both supports {flag} and lists it as unsupported",
                 salt_command.name()
             );
         }
@@ -149,7 +155,8 @@ fn no_flag_is_both_supported_and_listed_as_unsupported() {
 /// unsupported, with the same advice.
 #[test]
 fn differences_page_lists_exactly_the_unsupported_flags() {
-    // Parse the page's table rows of the form ``| `PROGRAM FLAGS` | ADVICE |``.
+    // Parse the page's table rows of the form ``| `PROGRAM FLAGS` | ADVICE |``. Rows whose first
+    // cell has no flag are skipped.
     let listed: Vec<(String, String)> = DIFFERENCES
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |"))
@@ -158,7 +165,8 @@ fn differences_page_lists_exactly_the_unsupported_flags() {
         .map(|(flags, instead)| (flags.to_owned(), instead.to_owned()))
         .collect();
 
-    // Build the same rows from the code.
+    // Build the same rows from the code. The name `all` stands for flags that every program
+    // refuses.
     let mut expected = Vec::new();
     for (name, refused) in SaltCommand::ALL
         .iter()
@@ -184,7 +192,7 @@ fn differences_page_lists_exactly_the_unsupported_flags() {
     for row in &listed {
         assert!(
             expected.contains(row),
-            "differences-from-salt.md names what is not refused: {row:?}"
+            "differences-from-salt.md lists a row that is not in the code: {row:?}"
         );
     }
 }

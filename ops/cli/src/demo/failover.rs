@@ -31,8 +31,9 @@ const JOB_SECONDS: f64 = 0.2;
 /// The pause between submitting two jobs of the burst.
 const JOB_PAUSE: Duration = Duration::from_millis(60);
 
-/// Submits a burst of jobs and kills the leader halfway through, while the plan in `states` is
-/// being applied. Returns a report on lost and duplicated returns and on the length of the outage.
+/// Submits a burst of jobs and kills the leader halfway through. Just before the kill, it starts
+/// the Salt state run that `states` has prepared. Returns a report on lost and duplicated returns
+/// and on the length of the outage.
 ///
 /// Fails if the cluster has only one master, or if a request to the surviving masters fails.
 pub async fn kill_leader_during_burst(
@@ -54,15 +55,20 @@ pub async fn kill_leader_during_burst(
         "a single master leaves no survivor; start at least three"
     );
     let orphaned = attached_to(cluster, survivors[0], leader).await?;
+
+    // Each execution of a job leaves a file in the directory `starts`, which reveals duplicates.
     let mut burst =
         Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
 
     narrator.print_line("");
     narrator.print_line(&format!(
+        // "The plan" is the state run that `states` has prepared.
         "Now {job_count} jobs of {minion_count} returns each, and the plan; \
          {} leads and dies in the middle.",
         cluster.fleet.masters[leader].name.as_str()
     ));
+
+    // Measure in the background how long writes pause and when the leader's minions reconnect.
     let probe = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
 
     // Submit the jobs. Halfway through, start applying the plan and kill the leader.

@@ -5,7 +5,7 @@
 //!
 //! 1. Start the masters and minions.
 //! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
-//! 3. Push a state tree and make a plan.
+//! 3. Push a state tree and make a plan, which is a dry run that can be applied later.
 //! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied.
 //! 5. Show drift detection, and report the returns that the surviving masters have stored.
 //!
@@ -117,6 +117,8 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     let clock = SystemClock::new();
     let mut narrator = DemoNarrator::new(format);
 
+    // Run the demo until it finishes, times out or is interrupted. With `--rtt` it is the
+    // multi-region demo, which has its own time limit.
     let demo = start_and_demonstrate(&arguments, dir.path(), &clock, &mut narrator);
     let time_limit = if arguments.rtt.is_empty() { ONCE_TIMEOUT } else { REGIONS_TIMEOUT };
     let mut interrupt = termination_signal();
@@ -205,7 +207,8 @@ async fn start_and_demonstrate(
     let started = clock.monotonic();
     let masters = usize::from(arguments.masters);
 
-    // With `--rtt`, simulate the distances and choose a Raft timing profile that suits them.
+    // With `--rtt`, simulate the round-trip times between regions. Also choose a timing profile (a
+    // named set of Raft heartbeat and election timeouts) that suits them.
     let geography = match arguments.rtt.as_slice() {
         [] => None,
         rtt => Some(regions::distances(&arguments.regions, rtt, masters)?),
@@ -221,6 +224,7 @@ async fn start_and_demonstrate(
         master_extra,
         dir: dir.to_path_buf(),
         minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
+        // Make each minion apply states under its own directory instead of `/`.
         environment: [(
             "SALTERN_MINION_STATE_ROOT".into(),
             format!("{DIR_PLACEHOLDER}/{}", states::ROOT),
@@ -236,6 +240,7 @@ async fn start_and_demonstrate(
         dir.display()
     ));
 
+    // Start all processes, and report how long that took.
     let mut cluster = Cluster::bring_up(plan, &mut |step| narrator.show_progress(step)).await?;
     let startup_time = clock.monotonic().saturating_sub(started);
     narrator.print_line(&format!("It is up after {:.1} s.", startup_time.as_secs_f64()));
@@ -246,6 +251,7 @@ async fn start_and_demonstrate(
         return Ok((DemoOutcome::Regions(report), cluster));
     }
 
+    // Show some commands, plan a state run, and apply it while the leader is killed.
     tour::run_tour(&mut cluster, narrator).await?;
     let mut states = states::StatesDemo::plan(&cluster, narrator).await?;
     let report =

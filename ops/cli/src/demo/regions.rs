@@ -25,15 +25,15 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The number of writes in one latency measurement. The median of nine is not affected by two
-/// writes that were slowed by a busy machine.
+/// The number of writes whose median is reported as a region's write latency. With nine, a few
+/// writes that a busy machine slows down do not distort the result.
 const WRITES_PER_MEASUREMENT: usize = 9;
 
 /// The maximum time to wait for the masters to measure the round-trip times of all their links.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number of milliseconds by which the pause in writes may exceed the forecast, to allow for a
-/// busy machine.
+/// The number of milliseconds by which the measured pause in writes after the loss of a region may
+/// exceed the predicted pause, to allow for a busy machine.
 const FORECAST_TOLERANCE_MS: u64 = 1_500;
 
 /// Converts the `--regions` and `--rtt` arguments into the delays to simulate between regions, and
@@ -77,7 +77,7 @@ pub struct RegionsReport {
     pub regions: Vec<String>,
     /// The Raft timing profile that the masters used.
     pub profile: Profile,
-    /// The leader's region before the loss.
+    /// The leader's region before the demo killed all masters in it.
     pub leader_region: String,
     /// The median latency of a write through a master of each region, in milliseconds.
     pub write_ms: BTreeMap<String, f64>,
@@ -147,6 +147,8 @@ pub async fn demonstrate_region_loss(
     // Show the leader, the distance to each master, and the write latency from each region.
     narrator.show_progress("waiting until every link is measured");
     let status = wait_until_links_are_measured(cluster).await?;
+
+    // The timing profile is the named set of Raft timeouts that the cluster uses.
     let profile = status
         .timing
         .as_ref()
@@ -178,7 +180,8 @@ pub async fn demonstrate_region_loss(
     narrator
         .print_line(&format!("$ saltern cluster forecast --lose region:{leader_region_before}"));
 
-    let (from, to) = forecast.write_gap_ms.with_context(|| {
+    // The forecast gives a range for the pause in writes, or none if the quorum would be lost.
+    let (gap_min_ms, gap_max_ms) = forecast.write_gap_ms.with_context(|| {
         format!(
             "without {leader_region_before} there is no majority: name more regions, \
              or fewer masters in that one"
@@ -187,8 +190,8 @@ pub async fn demonstrate_region_loss(
 
     narrator.print_line(&format!(
         "  no writes for {:.1} to {:.1} s, then:",
-        from as f64 / 1e3,
-        to as f64 / 1e3
+        gap_min_ms as f64 / 1e3,
+        gap_max_ms as f64 / 1e3
     ));
 
     for candidate in &forecast.after.candidates {
@@ -219,8 +222,8 @@ pub async fn demonstrate_region_loss(
     }
 
     // Once 20 more writes have succeeded, stop the probe and take its longest pause.
-    let before = probe.written();
-    probe.wait_for_writes(before + 20).await?;
+    let writes_before_loss = probe.written();
+    probe.wait_for_writes(writes_before_loss + 20).await?;
     let write_gap_ms = probe.end().await.as_secs_f64() * 1e3;
 
     // Find the new leader and measure the write latency again.
@@ -241,11 +244,12 @@ pub async fn demonstrate_region_loss(
     })
 }
 
-/// Waits until the first master has measured all links well enough for a forecast, and returns its
-/// cluster status.
+/// Waits until the masters have measured the round-trip times between them often enough to predict
+/// the effect of losing the leader's region. Returns the first master's cluster status.
 async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
     let poll = async {
         loop {
+            // Get the status and the leader's region. An error only means that it is too early.
             let leader =
                 match cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await {
                     Ok(status) => region_of_leader(cluster, &status.value)
@@ -254,6 +258,7 @@ async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<Clus
                     Err(_) => None,
                 };
 
+            // The forecast is complete once it has a commit latency for every possible next leader.
             if let Some((status, leader)) = leader
                 && let Ok(forecast) = forecast_region_loss(cluster, &leader).await
                 && forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_some())
@@ -354,8 +359,9 @@ mod tests {
 
     #[test]
     fn too_few_round_trips_or_masters_give_clear_errors() {
-        let refused =
-            distances(&regions("eu,us,ap"), &[80, 150], 3).expect_err("one lacks").to_string();
+        let refused = distances(&regions("eu,us,ap"), &[80, 150], 3)
+            .expect_err("a round trip is missing")
+            .to_string();
         assert!(refused.contains("write one each for eu-us, eu-ap, us-ap"), "{refused}");
         let refused =
             distances(&regions("eu,us,ap"), &[80, 150, 220], 2).expect_err("too few").to_string();

@@ -50,7 +50,7 @@ pub struct StatesDemo {
     terminal: Terminal,
     /// The directory that each minion uses in place of `/`.
     roots: Vec<PathBuf>,
-    /// The id of the plan.
+    /// The id of the plan: the stored dry run that `saltern apply` executes.
     plan: String,
     /// The running `saltern apply` process, once it has been started.
     applying: Option<Child>,
@@ -108,8 +108,9 @@ impl StatesDemo {
     /// Fails if a command exits with an unexpected code, a state did not run exactly once on every
     /// minion, or the drift was not fixed.
     pub async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
-        wait_and_print_output(self.applying.context("the plan is being applied")?, 0, narrator)
-            .await?;
+        let (exit_success, exit_drift_found) = (0, 1);
+        let applying = self.applying.context("the plan is being applied")?;
+        wait_and_print_output(applying, exit_success, narrator).await?;
 
         // Each run of the `reload` state appends one line to the file `reloads`.
         let read =
@@ -128,8 +129,8 @@ impl StatesDemo {
             self.roots.len()
         ));
         std::fs::write(edited.join(CONFIG_FILE), DESIRED_CONFIG.replace("= 4", "= 64"))?;
-        let plan = self.terminal.run("drift '*'", 1, narrator).await?;
-        self.terminal.run(&format!("apply {plan}"), 0, narrator).await?;
+        let plan = self.terminal.run("drift '*'", exit_drift_found, narrator).await?;
+        self.terminal.run(&format!("apply {plan}"), exit_success, narrator).await?;
         ensure!(
             read(edited, CONFIG_FILE) == DESIRED_CONFIG,
             "the drift in {} was not mended",

@@ -16,6 +16,8 @@ impl Printable for JobChanges {
         document(self)
     }
 
+    /// Formats the report as text: each change with its minions, errors that kept all states from
+    /// running, commands that the state tree ran, minions that did not return, and a summary.
     fn nested(&self) -> String {
         let mut text: String = self.changes.iter().map(format_change).collect();
         for (message, minions) in &self.errors {
@@ -47,6 +49,7 @@ impl Printable for JobChanges {
         text + &summary(self) + "\n"
     }
 
+    /// Formats the report as a table that is sorted by minion and has the summary as its note.
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "STATUS", "FUNCTION", "NAME", "SOURCE"]);
 
@@ -125,8 +128,9 @@ fn format_minion_list(minions: &[MinionId]) -> String {
     paint(KEY, &named.join(", ")) + &more.unwrap_or_default()
 }
 
-/// Returns the closing line, which counts the minions by outcome and names the revisions used. A
-/// minion with both failures and changes counts only as failed.
+/// Returns the closing line, which counts the minions by outcome and names the revisions of the
+/// state files and pillar that were used. A minion with both failures and changes counts only as
+/// failed.
 fn summary(report: &JobChanges) -> String {
     let minions = |failed: bool| {
         let entries =

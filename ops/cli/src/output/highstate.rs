@@ -81,8 +81,8 @@ pub struct Highstate {
     sources: bool,
 }
 
-/// A subset of the three results that a state can have: `True`, `False` and `None`. Each has one
-/// slot, which is filled if the result is in the set.
+/// A subset of the three results that a Salt state can have. The array has one element each for
+/// `True`, `False` and `None`, which holds that word if the result is in the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct ResultFilter([Option<&'static str>; 3]);
 
@@ -105,7 +105,8 @@ impl Highstate {
         Self { compiles: catalog::is_in_state_module(function), ..self }
     }
 
-    /// Returns these options with printing of each state's file, line and revision enabled.
+    /// Returns these options, changed to also print where each state is defined: its SLS file, its
+    /// line and the revision of the state tree.
     pub fn with_sources(self) -> Self {
         Self { sources: true, ..self }
     }
@@ -115,6 +116,7 @@ impl Highstate {
     ///
     /// Returns `None` if `value` is not the return of a state run.
     pub fn format_return(self, minion: &str, value: &Value, failed: bool) -> Option<String> {
+        // A failed `state.*` function that returns a list is reporting compile errors.
         if failed
             && self.compiles
             && let Some(errors) = value.as_array()
@@ -129,6 +131,7 @@ impl Highstate {
             ));
         }
 
+        // A state run maps each state's tag to its result. `__run_num__` is the order of execution.
         let entries = value.as_object().filter(|entries| !entries.is_empty())?;
         let mut states = entries
             .iter()
@@ -136,7 +139,8 @@ impl Highstate {
             .collect::<Option<Vec<_>>>()?;
         states.sort_by_key(|state| state.data["__run_num__"].as_u64());
 
-        // The minion's name takes the colour of a failed state, or else of a pending one.
+        // The minion's name takes the colour of a failed state (result `False`), or else of one
+        // that a dry run left pending (result `None`).
         let worst = ["False", "None"]
             .iter()
             .find_map(|result| states.iter().find(|state| state.result == *result));
@@ -148,6 +152,8 @@ impl Highstate {
     /// Formats one state in full or as one line, depending on the options. Returns an empty string
     /// if the options hide the state.
     fn format_state(self, state: &ParsedState<'_>) -> String {
+        // A state is clean if it succeeded without changes and is not marked as possibly running
+        // later.
         let is_clean =
             state.result == "True" && !state.changed && state.data["__may_run__"] != true;
         let result_is_in = |results: Option<ResultFilter>| {
@@ -168,6 +174,7 @@ impl Highstate {
             StateOutputMode::Changes | StateOutputMode::ChangesId => is_clean,
         };
 
+        // The `_id` modes show a state's ID in place of its name.
         let by_id = matches!(
             self.state_output,
             StateOutputMode::FullId
@@ -207,7 +214,7 @@ impl Highstate {
             ["True", "False", "None"].map(|result| count(&|state| state.result == result));
         let warnings = count(&|state| state.data["warnings"].is_array());
 
-        // Right-align the figures to the widest count, as Salt does.
+        // Right-align the figures to the widest count, as Salt does. The 2 is the length of ": ".
         let width = "Succeeded: ".len() + succeeded.max(failed).max(pending).to_string().len();
         let row =
             |label: &str, figure: String| format!("{label}: {figure:>0$}", width - label.len() - 2);
@@ -230,6 +237,7 @@ impl Highstate {
         out += &paint_lines(failed_style, &row("Failed", failed.to_string()));
 
         if self.state_output_pct {
+            // Round to two decimals. `{:?}` keeps the `.0` of a whole number, as Python does.
             let percentage = |count: usize| {
                 format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0)
             };
@@ -241,6 +249,7 @@ impl Highstate {
             out += &paint_lines(BAD, &row("Warnings", warnings.to_string()));
         }
 
+        // End with the totals. The widths reproduce Salt's alignment of these two lines.
         let total_ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
         let total = states.len();
         let (time, unit) =
@@ -313,9 +322,10 @@ impl<'a> ParsedState<'a> {
     }
 
     /// Formats the state as Salt's block of fields, followed by its changes. `name` is shown only
-    /// if it differs from the ID, and `with_source` adds the state's file, line and revision.
+    /// if it differs from the ID. `with_source` adds the SLS file and line that define the state,
+    /// and the revision of the state tree.
     fn full(&self, name: &str, with_source: bool) -> String {
-        let [comment, started, ms] =
+        let [comment, started, duration_ms] =
             ["comment", "start_time", "duration"].map(|key| value_to_text(&self.data[key]));
         let mut rows =
             vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
@@ -324,6 +334,8 @@ impl<'a> ParsedState<'a> {
         if name != self.id {
             rows.push(field("Name", name));
         }
+
+        // The Salt bridge hands states that need Python to an installed Salt.
         if self.data["__engine__"] == "salt" {
             rows.push(field("Engine", "stock Salt, through the bridge"));
         }
@@ -339,7 +351,7 @@ impl<'a> ParsedState<'a> {
             field("Comment", comment.trim()),
             field("Started", &started),
         ]);
-        rows.extend([field("Duration", &format!("{ms} ms")), field("Changes", "  ")]);
+        rows.extend([field("Duration", &format!("{duration_ms} ms")), field("Changes", "  ")]);
 
         let changes = if self.changed {
             nested::indented(&self.data["changes"], INDENT)

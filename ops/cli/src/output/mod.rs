@@ -87,12 +87,12 @@ pub fn document<T: Serialize>(value: &T) -> Value {
 }
 
 /// Renders a command's result in `format`. Every line ends with a newline.
-pub fn text(page: &dyn Printable, format: Format) -> String {
+pub fn text(result: &dyn Printable, format: Format) -> String {
     match format {
-        Format::Nested => page.nested(),
-        Format::Json => json::text(&page.document()),
-        Format::Yaml => yaml::text(&page.document()),
-        Format::Ndjson => page.lines().iter().map(ndjson::line).collect(),
-        Format::Table => page.table().text(),
+        Format::Nested => result.nested(),
+        Format::Json => json::text(&result.document()),
+        Format::Yaml => yaml::text(&result.document()),
+        Format::Ndjson => result.lines().iter().map(ndjson::line).collect(),
+        Format::Table => result.table().text(),
     }
 }

@@ -142,6 +142,7 @@ mod tests {
         assert_eq!(style::strip_colors(&text(value, SALT)), expect, "{value}");
     }
 
+    /// Checks the `nested` outputter against output that was recorded from stock Salt.
     #[test]
     fn output_matches_the_salt_transcripts() {
         assert_nested(&json!({"web-a": true}), "web-a:\n    True\n");

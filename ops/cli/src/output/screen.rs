@@ -12,7 +12,8 @@ pub struct Screen {
     color_out: bool,
     color_err: bool,
     format: Format,
-    /// The freshness metadata to wrap around JSON and YAML documents, if any.
+    /// An object that says how fresh the data is (such as the time and the master that responded).
+    /// If set, JSON and YAML documents are printed as its `value` field.
     stamp: Option<Value>,
 }
 
@@ -82,13 +83,13 @@ impl Screen {
     /// Renders a command's result in the screen's format and writes it to stdout.
     ///
     /// Fails if stdout cannot be written.
-    pub fn show(&mut self, page: &dyn Printable) -> io::Result<()> {
+    pub fn show(&mut self, result: &dyn Printable) -> io::Result<()> {
         let text = match (&self.stamp, self.format) {
             (Some(stamp), Format::Json | Format::Yaml) => {
-                super::text(&Stamped { stamp, page }, self.format)
+                super::text(&Stamped { stamp, page: result }, self.format)
             }
             (Some(_), Format::Nested | Format::Ndjson | Format::Table) | (None, _) => {
-                super::text(page, self.format)
+                super::text(result, self.format)
             }
         };
         self.write_data(&text)

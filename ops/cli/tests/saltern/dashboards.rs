@@ -50,8 +50,9 @@ fn recording_rule_names() -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns the metric names in `text` that are neither in `metrics` (with or without a histogram
-/// suffix) nor in `records`.
+/// Returns the metric names mentioned in `text` that do not exist. A name exists if it is one of
+/// the exported `metrics` (with or without a histogram suffix), or one of `records`, the series
+/// that Prometheus recording rules create.
 fn unknown_metrics(
     text: &str,
     metrics: &BTreeSet<String>,
@@ -80,7 +81,7 @@ fn dashboard_and_rules_refer_only_to_existing_metrics() {
         "prometheus/rules_test.yaml",
     ] {
         let text = read(path);
-        assert!(mentioned_metrics(&text).len() > 5, "{path} speaks of nothing");
+        assert!(mentioned_metrics(&text).len() > 5, "{path} mentions too few metrics");
         assert_eq!(unknown_metrics(&text, &metrics, &records), Vec::<String>::new(), "{path}");
     }
 
@@ -89,7 +90,7 @@ fn dashboard_and_rules_refer_only_to_existing_metrics() {
     assert_eq!(
         unknown_metrics(made_up, &metrics, &records),
         ["saltern_nothing_total"],
-        "it would be noticed"
+        "an unknown metric must be detected"
     );
 }
 
@@ -101,7 +102,7 @@ fn dashboard_panels_have_unique_ids_and_queries_and_fit_the_grid() {
     let mut ids = BTreeSet::new();
     for panel in panels {
         let title = panel["title"].as_str().expect("a title");
-        assert!(ids.insert(panel["id"].as_u64()), "{title}: its number is another one's");
+        assert!(ids.insert(panel["id"].as_u64()), "{title}: another panel has the same id");
         let targets = panel["targets"].as_array().expect("targets");
         assert!(
             targets
@@ -116,7 +117,7 @@ fn dashboard_panels_have_unique_ids_and_queries_and_fit_the_grid() {
         let width = position["w"].as_u64();
         assert!(
             x.zip(width).is_some_and(|(x, width)| x + width <= 24),
-            "{title} stands outside of the dashboard"
+            "{title} extends beyond the grid"
         );
     }
 

@@ -16,6 +16,8 @@ async fn existing_files_are_not_overwritten() {
     let path = file.display().to_string();
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!({})));
     let server = master.server_option();
+
+    // Both commands refuse with exit code 64 (usage error) and leave the file unchanged.
     for (arguments, message) in [
         (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),
         (vec!["debug", "bundle", &path], "exists: choose another name"),
@@ -28,6 +30,8 @@ async fn existing_files_are_not_overwritten() {
     assert_eq!(std::fs::read_to_string(&file).expect("there"), "kept");
 }
 
+/// Checks that `saltern` exits with 64 (usage error) for invalid options, prints nothing on stdout,
+/// and explains the mistake on stderr.
 #[tokio::test]
 async fn invalid_options_exit_with_64_and_explain_the_fix() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -120,6 +124,8 @@ async fn verbose_run_reports_a_broken_event_stream() {
         .assert_stderr_contains("; asking the next master");
 }
 
+/// Runs `saltern doctor`, the cluster health check, against a fake master that reports an unhealthy
+/// cluster. Each problem must be listed and counted.
 #[tokio::test]
 async fn doctor_reports_and_counts_problems() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -145,6 +151,7 @@ async fn doctor_reports_and_counts_problems() {
     };
     let master = FakeMaster::start(dir.path(), "m1", script);
 
+    // Exit code 1 means that the doctor found problems.
     let output = saltern(&[&master.server_option(), "doctor", "--no-local"]).await;
     assert!(
         output.code == 1 && output.out.contains("ERROR quorum of cluster: quorum NO"),
@@ -164,8 +171,8 @@ async fn watch_repeats_a_read_only_command() {
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
     let reports = dir.path().join("reports").display().to_string();
 
-    // `key list` sends a request for each repetition over one shared session. `drill report` reads
-    // local files and needs no master.
+    // `key list` sends a request for each repetition over one shared session. `drill report`, which
+    // shows the results of earlier fault drills, reads local files and needs no master.
     for (arguments, min_requests) in
         [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)]
     {

@@ -51,6 +51,8 @@ async fn write_moves_on_from_a_frozen_master() {
     assert_eq!(frozen.requests()[0].request_id, healthy.requests()[0].request_id);
 }
 
+/// Checks how `saltern` reports a write that no master confirms. If a master may have applied it,
+/// the message must give the request id, which makes a retry safe.
 #[tokio::test]
 async fn no_quorum_exits_with_75_and_a_dying_master_makes_the_outcome_unknown() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -58,6 +60,8 @@ async fn no_quorum_exits_with_75_and_a_dying_master_makes_the_outcome_unknown() 
         error_reply("no_quorum", "no quorum: 1 of 3 masters answers")
     });
     let dying = FakeMaster::start(dir.path(), "m2", |_| Reply::Hangup);
+
+    // Exit code 75 means a temporary failure. The error lists what went wrong with each master.
     saltern(&[&without_quorum.server_option(), "--server=/nonexistent", "key", "accept", "web-a"])
         .await
         .assert_code_and_stdout(75, "")
@@ -73,7 +77,7 @@ async fn no_quorum_exits_with_75_and_a_dying_master_makes_the_outcome_unknown() 
         "web-a",
     ])
     .await;
-    let request_id = dying.requests()[0].request_id.clone().expect("a name");
+    let request_id = dying.requests()[0].request_id.clone().expect("the write has a request id");
     output
         .assert_code_and_stdout(75, "")
         .assert_stderr_contains("the outcome is unknown")
@@ -104,6 +108,8 @@ async fn unknown_outcome_is_retried_with_the_same_request_id() {
     assert_eq!((requests.len(), &requests[0].request_id), (2, &requests[1].request_id));
 }
 
+/// Checks that `saltern run` resumes a job's event stream on a second master when the first one
+/// dies. The second master repeats the return of `web-a`, which must not be printed twice.
 #[tokio::test]
 async fn run_continues_on_the_next_master_and_prints_each_return_once() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -118,6 +124,9 @@ async fn run_continues_on_the_next_master_and_prints_each_return_once() {
         ];
         Reply::Events(events, StreamEnding::End)
     };
+
+    // The last argument of `job_handler` answers a lookup of the job, which this test does not
+    // need.
     let dying = FakeMaster::start(
         dir.path(),
         "m1",
@@ -137,8 +146,8 @@ async fn run_continues_on_the_next_master_and_prints_each_return_once() {
         .assert_stderr_contains("asking the next master");
     let lines: Vec<String> = healthy.requests().into_iter().map(|request| request.line).collect();
 
-    // The request to the second master requires at least the revision that the first master had
-    // reported.
+    // The request to the second master asks for data at least as new as Raft log index 7, the
+    // `revision` that the first master had reported.
     assert_eq!(lines, [format!("GET /v1/jobs/{JID}/events?revision=7")]);
 }
 
@@ -154,10 +163,12 @@ async fn run_prints_the_jid_and_known_returns_when_all_masters_are_lost() {
     );
     let output =
         saltern(&[&master.server_option(), "run", "-t", "4", "*", "test.ping", "-o", "json"]).await;
+
+    // Exit code 69 means that no master is reachable.
     assert_eq!(output.code, 69, "{}", output.err);
 
     let document: serde_json::Value =
-        serde_json::from_str(&output.out).expect("what is known is printed");
+        serde_json::from_str(&output.out).expect("the known returns are printed as JSON");
     assert_eq!(document["jid"], JID);
     assert_eq!(document["returns"]["web-a"]["return"], true);
     assert_eq!(
@@ -167,9 +178,13 @@ async fn run_prints_the_jid_and_known_returns_when_all_masters_are_lost() {
     output.assert_stderr_contains(&format!("saltern job show {JID}"));
 }
 
+/// Checks that `saltern event watch` continues on a second master when its stream breaks, and skips
+/// the events that it has already seen.
 #[tokio::test]
 async fn events_are_shown_once_across_masters() {
     let dir = tempfile::tempdir().expect("a directory");
+
+    // An event is identified by its Raft log index (`revision`) and its position in that entry.
     let event = |revision: u64, position: u32, tag: &str| {
         json!({
             "tag": tag, "revision": revision, "position": position,

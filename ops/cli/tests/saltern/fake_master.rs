@@ -71,7 +71,7 @@ impl FakeMaster {
         let path = dir.join(name);
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
         let service = FakeApiService::new(handler);
-        let asked = service.requests.clone();
+        let requests = service.requests.clone();
 
         let task = tokio::spawn(async move {
             loop {
@@ -79,7 +79,7 @@ impl FakeMaster {
                 tokio::spawn(service.clone().serve(stream));
             }
         });
-        Self { path, requests: asked, _task: AbortOnDropHandle::new(task) }
+        Self { path, requests, _task: AbortOnDropHandle::new(task) }
     }
 
     /// Returns the `--server=…` option that points `saltern` at this fake master.
@@ -146,12 +146,14 @@ impl FakeApiService {
                     .boxed_unsync();
                 Ok(Response::builder().status(status).body(body).expect("a response"))
             }
-            Reply::Events(events, then) => {
+
+            // Send server-sent events, and then break, stall or end the stream.
+            Reply::Events(events, stream_ending) => {
                 let to_frame =
                     |event: Value| Ok(Frame::data(Bytes::from(format!("data: {event}\n\n"))));
                 let events =
                     futures::stream::iter(events.into_iter().map(to_frame).collect::<Vec<_>>());
-                let ending = match then {
+                let ending = match stream_ending {
                     StreamEnding::Break => {
                         futures::stream::iter([Err(io::Error::other("dies"))]).boxed()
                     }
@@ -159,7 +161,8 @@ impl FakeApiService {
                     StreamEnding::End => futures::stream::empty().boxed(),
                 };
 
-                // A pause lets the events reach the client before the connection breaks.
+                // A pause lets the events reach the client before the connection breaks. It yields
+                // no item.
                 let pause =
                     futures::stream::once(tokio::time::sleep(std::time::Duration::from_millis(50)));
                 let pause = pause.filter_map(|()| async { None });
@@ -171,7 +174,8 @@ impl FakeApiService {
     }
 }
 
-/// Returns a successful API response with `value` in the usual envelope, at revision 7.
+/// Returns a successful API response with `value` in the API's envelope. The envelope says that
+/// master `m1` responded, at a fixed time and at Raft log index (`revision`) 7.
 pub fn ok_reply(value: Value) -> Reply {
     Reply::Json(
         200,

@@ -39,7 +39,7 @@ struct RecordedCommand {
 /// Splits the transcripts into commands. A command begins with a `$ ` line, and its output ends
 /// with an `[rc=N]` line.
 fn recorded_commands() -> Vec<RecordedCommand> {
-    let mut blocks = Vec::new();
+    let mut commands = Vec::new();
     for transcript in TRANSCRIPTS {
         let mut current: Option<RecordedCommand> = None;
         for line in transcript.lines() {
@@ -56,17 +56,18 @@ fn recorded_commands() -> Vec<RecordedCommand> {
 
                 if line.starts_with("[rc=") {
                     block.output = without_runners(&block.output);
-                    blocks.push(block);
+                    commands.push(block);
                 } else {
                     current = Some(block);
                 }
             }
         }
 
-        blocks.extend(current);
+        // Keep a last command that has no `[rc=N]` line.
+        commands.extend(current);
     }
 
-    blocks
+    commands
 }
 
 /// Removes the first runner job from Salt's recorded job list, because Saltern does not store
@@ -105,6 +106,7 @@ fn split_command(command: &str) -> Vec<String> {
 /// Returns the `return` events that the fake master sends for `command`, in the order in which the
 /// transcript shows the minions.
 fn return_events(command: &str) -> Vec<Value> {
+    // `both` makes two minions return the same value. The last number of each event is the retcode.
     let both = |first: &str, second: &str, value: Value, code: i32| {
         vec![return_event(first, value.clone(), code), return_event(second, value, code)]
     };
@@ -135,9 +137,9 @@ fn return_events(command: &str) -> Vec<Value> {
     }
 }
 
-/// Returns the `return` event for the transcript's `state.apply`, which has three states.
-/// `file_changes` are the changes of the file state. `times` gives each state's start (the seconds
-/// after 00:05) and its duration in milliseconds.
+/// Returns the `return` event for the `state.apply` in the recorded Salt transcript, which has
+/// three states. `file_changes` are the changes of the file state. `times` gives each state's start
+/// (the seconds after 00:05) and its duration in milliseconds.
 fn state_run(file_changes: Value, times: [(&str, f64); 3]) -> Vec<Value> {
     let pretended =
         json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}});
@@ -165,8 +167,8 @@ fn state_run(file_changes: Value, times: [(&str, f64); 3]) -> Vec<Value> {
     vec![return_event("web-a", run.collect(), 2)]
 }
 
-/// Returns a progress event for a batch of size 1, in which `held` minions wait for a slot and
-/// `running` minions have one.
+/// Returns a progress event for a job that runs on one minion at a time (`-b 1`). `held` minions
+/// are still queued, and `running` minions have been allowed to start.
 fn batch_event(held: u32, running: u32) -> Value {
     let policy = BatchPolicy {
         size: BatchSize::Minions(1),
@@ -189,10 +191,11 @@ fn batch_event(held: u32, running: u32) -> Value {
     event
 }
 
-/// Returns the fake master's response to a lookup of the job, and counts the lookup in `lookups`.
+/// Returns the fake master's response to `GET /v1/jobs/<jid>` during the recorded `command`, and
+/// counts the request in `lookups`.
 ///
-/// In a batch, the first lookup shows `web-b` started and `web-a` held back, and later lookups show
-/// `web-a` started. For other commands, `web-b` has not returned.
+/// For a batch command (`salt -b`), the first lookup shows `web-b` started and `web-a` queued, and
+/// later lookups show `web-a` started. For other commands, `web-b` has not returned.
 fn job_lookup_reply(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
     let earlier_lookups = lookups.fetch_add(1, Ordering::SeqCst);
     let waiting =
@@ -222,6 +225,7 @@ fn transcript_handler(
     command: String,
     output: String,
 ) -> impl Fn(&RecordedRequest) -> Reply + Send + Sync + 'static {
+    // Use the jid that Salt printed for this command. Any jid works if it printed none.
     let jid = JIDS
         .iter()
         .find(|(recorded, _)| *recorded == command)
@@ -231,6 +235,7 @@ fn transcript_handler(
     move |request| match request.line.split('?').next().unwrap_or_default() {
         "GET /v1/keys" => ok_reply(json!([key("web-a"), key("web-b")])),
         "GET /v1/minions" => {
+            // Report a disconnected minion if Salt's output has a non-empty `down` list.
             minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" })
         }
         "GET /v1/cluster/status" => status(),
@@ -247,6 +252,7 @@ fn transcript_handler(
         line if line.ends_with("/events") => {
             let mut events = return_events(&command);
             if command.starts_with("salt -b") {
+                // Report progress first: one minion queued and one running, then none queued.
                 events = [vec![batch_event(1, 1), batch_event(0, 1)], events].concat();
             }
 
@@ -333,7 +339,7 @@ fn parse_job_list(output: &str) -> Vec<Value> {
                     }
                     "Target-type" => job["target"]["kind"] = json!(text),
                     "User" => job["user"] = json!(text),
-                    other => panic!("{other:?} is no heading of Salt's"),
+                    other => panic!("{other:?} is not a field of Salt's job list"),
                 }
             }
         }
@@ -371,21 +377,23 @@ async fn run_as_salt_command(dir: &Path, server: &Path, arguments: &[String]) ->
     format!("{out}{err}[rc={}]\n", output.status.code().expect("it was not killed"))
 }
 
+/// Replays command lines that were recorded with stock Salt against a fake master. Saltern must
+/// print what Salt printed, unless `differences-from-salt.md` documents another output.
 #[tokio::test]
 async fn output_matches_every_salt_transcript_or_its_documented_difference() {
     let mut differences = documented_differences();
-    let blocks = recorded_commands();
-    assert_eq!(blocks.len(), 26, "the transcripts have changed");
+    let commands = recorded_commands();
+    assert_eq!(commands.len(), 26, "the transcripts have changed");
 
     let dir = tempfile::tempdir().expect("a directory");
-    for (number, RecordedCommand { command, output }) in blocks.into_iter().enumerate() {
+    for (number, RecordedCommand { command, output }) in commands.into_iter().enumerate() {
         // Expect Salt's output, unless the documentation gives another one or excludes the command.
-        let expect = match differences.remove(&command) {
+        let expected = match differences.remove(&command) {
             Some(None) => continue,
             Some(Some(ours)) => {
                 assert_ne!(
                     ours, output,
-                    "{command} is met: take it out of differences-from-salt.md"
+                    "{command} no longer differs from Salt: remove it from differences-from-salt.md"
                 );
                 ours
             }
@@ -403,16 +411,17 @@ async fn output_matches_every_salt_transcript_or_its_documented_difference() {
             words.iter_mut().filter(|word| *word == "5").for_each(|word| *word = "1".into());
         }
 
-        let got = run_as_salt_command(dir.path(), &master.path, &words).await;
-        assert_eq!(got, expect, "$ {command}");
+        let actual = run_as_salt_command(dir.path(), &master.path, &words).await;
+        assert_eq!(actual, expected, "$ {command}");
     }
 
+    // The page must quote this error message, and must have no entries left over.
     assert!(
         DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)")
     );
     assert!(
         differences.is_empty(),
-        "differences-from-salt.md replaces what is in no transcript: {:?}",
+        "differences-from-salt.md documents commands that are in no transcript: {:?}",
         differences.keys()
     );
 }
@@ -422,7 +431,7 @@ async fn output_matches_every_salt_transcript_or_its_documented_difference() {
 #[tokio::test]
 async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = FakeMaster::start(dir.path(), "m1", |asked| match asked.line.as_str() {
+    let master = FakeMaster::start(dir.path(), "m1", |request| match request.line.as_str() {
         "GET /v1/keys" => {
             let pending = |minion: &str, digit: &str| {
                 json!({
@@ -432,9 +441,11 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
             };
             ok_reply(json!([key("old"), pending("web-a", "1"), pending("db", "2")]))
         }
+
+        // Any other request is an accept. Confirm it with the fingerprint that was sent.
         _ => {
             let mut key = key("web-a");
-            key["fingerprint"] = asked.body["select"]["key"]["fingerprint"].clone();
+            key["fingerprint"] = request.body["select"]["key"]["fingerprint"].clone();
             ok_reply(json!({"changed": [key]}))
         }
     });
@@ -462,6 +473,7 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
         "{output}"
     );
 
+    // A glob without matches exits with 2. The last two commands only list keys.
     let output =
         run_as_salt_command(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(
@@ -480,7 +492,10 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
     assert_eq!(output, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
 
     // Only the first command sent a write.
-    assert_eq!(master.requests().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
+    assert_eq!(
+        master.requests().iter().filter(|request| request.line.starts_with("POST")).count(),
+        1
+    );
 }
 
 /// Covers errors that no Salt transcript shows. Each message must name the offending value or the
@@ -489,6 +504,9 @@ async fn salt_key_previews_changes_and_selects_keys_by_id_and_fingerprint() {
 async fn salt_commands_explain_invalid_arguments() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!([])));
+
+    // Each case gives the command line, the exit code (64 is a usage error, 2 means no match) and a
+    // part of the message.
     for (line, code, message) in [
         ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
@@ -504,7 +522,8 @@ async fn salt_commands_explain_invalid_arguments() {
         ("salt-run mine.get *", 64, "mine.get needs fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
-        // Split at spaces, but keep the compound target `web* and` as one argument.
+        // Split at spaces, but keep the compound target `web* and` as one argument. U+0001 stands
+        // in for its space meanwhile.
         let words: Vec<String> = line
             .replace("web* and", "web*\u{1}and")
             .split(' ')

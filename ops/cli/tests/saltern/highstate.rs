@@ -15,6 +15,8 @@ struct Flags {
     states: Highstate,
 }
 
+/// Formats recorded state results with the `highstate` outputter, and compares the text with what
+/// stock Salt printed for them.
 #[test]
 fn state_runs_are_printed_exactly_as_by_salt() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/salt/cases/output");
@@ -50,11 +52,14 @@ fn state_runs_are_printed_exactly_as_by_salt() {
             state["__run_num__"] = json!(number);
             state["start_time"] = json!("12:00:00.000000");
             state["duration"] = json!(1.0);
+
+            // Salt's tag for a state is `module_|-id_|-name_|-function`.
             (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
         });
 
         let outputter = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states;
-        let printed = outputter.format_return("local", &states.collect(), false);
+        let job_failed = false;
+        let printed = outputter.format_return("local", &states.collect(), job_failed);
         assert_eq!(strip_colors(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
     }
 }
@@ -70,6 +75,8 @@ fn control_characters_in_state_results_are_not_printed() {
     assert!(!Highstate::default().format_return("web", &run, false).expect("a run").contains(bell));
 }
 
+/// Runs `saltern` under the name `salt-call`, without a master, and checks Salt's output and exit
+/// codes for a failing state and for a missing SLS.
 #[test]
 fn salt_call_applies_a_local_tree() {
     let dir = tempfile::tempdir().expect("a directory");

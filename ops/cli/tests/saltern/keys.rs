@@ -12,6 +12,8 @@ fn key(minion: &str, state: &str) -> Value {
     })
 }
 
+/// Checks `saltern key list` in each output format, and `saltern key show`, against a fake master
+/// with two accepted keys and a pending one.
 #[tokio::test]
 async fn key_list_matches_salt_and_supports_every_format() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -56,7 +58,8 @@ async fn key_list_matches_salt_and_supports_every_format() {
     let table = saltern(&[&server, "key", "list", "-o", "table"]).await;
     assert!(table.out.starts_with("MINION  STATE     FINGERPRINT"), "{}", table.out);
 
-    // `key show` selects keys by glob or by the beginning of a fingerprint.
+    // `key show` selects keys by glob or by the beginning of a fingerprint. It exits with 2 if none
+    // matches.
     saltern(&[&server, "key", "show", "nope*"])
         .await
         .assert_code_and_stdout(2, "")
@@ -73,6 +76,8 @@ async fn key_list_matches_salt_and_supports_every_format() {
     );
 }
 
+/// Checks the requests that `saltern key accept` and `reject` send to a fake master, and what they
+/// print. Exit code 2 means that no key matched, and 64 is a usage error.
 #[tokio::test]
 async fn accept_and_reject_send_the_selection_and_print_the_changed_keys() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -148,12 +153,18 @@ async fn deleting_or_rejecting_all_keys_needs_confirmation() {
             .assert_stderr_contains("--yes");
     }
 
-    assert!(master.requests().is_empty(), "a master was asked: {:?}", master.requests());
+    assert!(
+        master.requests().is_empty(),
+        "unconfirmed requests were sent: {:?}",
+        master.requests()
+    );
     saltern(&[&server, "key", "delete", "--all", "--yes"])
         .await
         .assert_code_and_stdout(0, "Key for minion web-a deleted.\n");
 }
 
+/// Checks the exit code for each API error, and the messages for unusual responses. The codes from
+/// 64 up follow `sysexits.h`: 64 usage, 70 internal error, 75 temporary failure, 77 no permission.
 #[tokio::test]
 async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -199,6 +210,8 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
         .assert_stderr_contains("WARNING: this answer is 42 s old: no quorum (asked m3)");
 }
 
+/// Checks the requests and output of `config set` and `mine get` against a fake master.
+/// `config get` of an unknown setting must exit with 64 (usage error) and name the known one.
 #[tokio::test]
 async fn config_and_mine_commands_pass_their_values_to_the_api() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -223,6 +236,7 @@ async fn config_and_mine_commands_pass_their_values_to_the_api() {
         .await
         .assert_code_and_stdout(0, "web-a:\n    - 10.0.0.1\n");
 
+    // The first request is that of `config set`, and the third that of `mine get`.
     let requests = master.requests();
     assert_eq!(
         (requests[0].line.as_str(), &requests[0].body),

@@ -2,7 +2,7 @@
 //!
 //! Most modules run the program against fake masters. They check its output on each stream, its
 //! exit code, and its behaviour when a master is down, frozen, or drops the connection during a
-//! response. The tests in `operator` use real masters. `units` and `dashboards` check the
+//! response. The tests in `operator` use real masters. `shipped` and `dashboards` check the
 //! deployment files that are shipped with the programs.
 
 mod dashboards;

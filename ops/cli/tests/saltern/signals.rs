@@ -151,7 +151,7 @@ async fn sighup_stays_ignored_under_nohup() {
 
     send_signal(&child, Signal::HUP);
     let exit = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
-    assert!(exit.is_err(), "it ended: {exit:?}");
+    assert!(exit.is_err(), "saltern exited on SIGHUP: {exit:?}");
 
     send_signal(&child, Signal::TERM);
     assert_eq!(wait_for_exit(child).await, (Some(0), String::new()));
@@ -185,7 +185,7 @@ async fn interrupted_snapshot_save_removes_the_partial_file() {
         exit_code == Some(143) && stderr.contains("interrupted: nothing was kept"),
         "{exit_code:?} {stderr}"
     );
-    assert!(!part.exists() && !file.exists(), "something is left");
+    assert!(!part.exists() && !file.exists(), "a partial backup was left behind");
 }
 
 /// If the reader of its stdout is gone, `saltern` exits with 141 (as for SIGPIPE) and prints no

@@ -92,11 +92,16 @@ async fn pinned_ca_is_trusted_for_any_host_name_and_only_a_token_proof_is_sent()
         .await
         .assert_code_and_stdout(0, EMPTY_KEY_LIST);
 
+    // Instead of the token, the client sends a proof that it has the token, which is valid for only
+    // one TLS connection.
     let bearers: Vec<_> =
         master.service.requests.lock().iter().map(|request| request.bearer.clone()).collect();
     let proofs: Vec<_> =
         bearers.iter().flatten().filter_map(|header| TokenProof::parse(header)).collect();
-    assert!(proofs.len() == 2 && proofs[0] != proofs[1], "one for each connection: {bearers:?}");
+    assert!(
+        proofs.len() == 2 && proofs[0] != proofs[1],
+        "each connection needs its own proof: {bearers:?}"
+    );
 }
 
 #[tokio::test]

@@ -71,6 +71,8 @@ fn both_minions_succeed() -> Vec<Value> {
     vec![return_event("web-b", json!(true), 0), return_event("web-a", json!(true), 0), done_event()]
 }
 
+/// Checks the output and exit code of `saltern run` against a fake master from which `web-b`
+/// returns first. Returns are printed as they arrive, but sorted by minion with `--static`.
 #[tokio::test]
 async fn returns_are_printed_in_the_order_of_their_arrival() {
     run(both_minions_succeed(), &["*", "test.ping"])
@@ -91,6 +93,7 @@ async fn returns_are_printed_in_the_order_of_their_arrival() {
         .assert_code_and_stdout(1, "web-b:\nweb-a:\n")
         .assert_stderr_contains("ERROR: Minions returned with non-zero exit code\n");
 
+    // So does an unknown function, for which a minion returns the retcode 254.
     let unknown = json!("'no.such_fn' is not available.");
     let output = run(
         vec![
@@ -106,6 +109,8 @@ async fn returns_are_printed_in_the_order_of_their_arrival() {
     );
 }
 
+/// Checks which of the options of `saltern run` that describe the job write to stdout, and which to
+/// stderr.
 #[tokio::test]
 async fn job_information_options_print_to_the_right_stream() {
     let rule = "-------------------------------------------";
@@ -180,6 +185,8 @@ async fn unmatched_target_exits_with_2_and_reports_that_nothing_was_sent() {
         );
 }
 
+/// Checks that `saltern run` names a minion that has not returned by the timeout (`-t 1`), with the
+/// master's reason, both as text and as JSON.
 #[tokio::test]
 async fn missing_minion_is_listed_with_the_reason() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -201,6 +208,8 @@ async fn missing_minion_is_listed_with_the_reason() {
     let master =
         FakeMaster::start(dir.path(), "m1", job_handler(&["web-a", "web-b"], stream, lookup));
     let server = master.server_option();
+
+    // Exit code 3 means that some minion did not return.
     let output = saltern(&[&server, "run", "-t", "1", "*", "test.ping"]).await;
     output.assert_code_and_stdout(
         3,
@@ -256,5 +265,9 @@ async fn expired_job_does_not_suggest_a_later_lookup() {
         3,
         "web-a:\n    True\nweb-b:\n    Minion did not return. [expired after 60 s]\n",
     );
-    assert!(!output.err.contains("job show"), "nothing more will come: {}", output.err);
+    assert!(
+        !output.err.contains("job show"),
+        "an expired job needs no lookup hint: {}",
+        output.err
+    );
 }

@@ -30,7 +30,7 @@ pub enum AbortReason {
         /// The highest percentage that the scenario allows.
         most: u64,
     },
-    /// No write was acknowledged for more than twice the scenario's objective.
+    /// No write was acknowledged for more than twice the longest pause that the scenario allows.
     #[error(
         "no write was acknowledged for {gap_ms} ms, more than twice the objective of \
          {objective_ms} ms"
@@ -75,7 +75,8 @@ pub enum AbortReason {
     LowDiskSpace {
         /// The master whose disk is low on space.
         master: String,
-        /// The free space as a percentage of the reserve that the master must keep free.
+        /// The free space as a percentage of the master's configured disk reserve. At 100, exactly
+        /// the reserve is free.
         percent: u64,
         /// The lowest percentage that the scenario allows.
         least: u64,
@@ -94,7 +95,7 @@ pub enum AbortReason {
     Operator,
 }
 
-/// The limits beyond which the guard aborts a drill.
+/// The limits beyond which a drill (a fault-injection exercise) is aborted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuardLimits {
     /// The objective for the longest pause in writes, in milliseconds. The drill is aborted at
@@ -104,7 +105,7 @@ pub struct GuardLimits {
     pub error_percent: u64,
     /// The number of seconds for which `error_percent` must be exceeded to abort the drill.
     pub error_s: u64,
-    /// The minimum free space on a master's disk, as a percentage of its reserve.
+    /// The minimum free space on a master's disk, as a percentage of its configured disk reserve.
     pub free_space_percent_min: u64,
     /// Whether the scenario breaks the quorum on purpose, so that this is no reason to abort.
     pub below_quorum: bool,
@@ -112,7 +113,8 @@ pub struct GuardLimits {
     pub disks: BTreeSet<String>,
 }
 
-/// A state machine that follows a drill's notes and decides whether the drill must be aborted.
+/// A state machine that follows a drill's recorded actions and observations, and decides whether
+/// the drill must be aborted.
 #[derive(Debug)]
 pub struct Guard {
     limits: GuardLimits,
@@ -133,14 +135,16 @@ pub struct Guard {
     reason: Option<AbortReason>,
 }
 
-/// The number of state hashes that are kept for comparison, which covers more than a minute.
+/// The number of log indexes for which the hash of the replicated state is retained, to compare it
+/// between masters. It covers more than a minute.
 const HASHES_MAX: usize = 4096;
 
 /// The time for which a majority of voters must be missing to abort the drill, in milliseconds. One
 /// late response on a busy machine is not an outage.
 const QUORUM_GRACE_MS: u64 = 3_000;
 
-/// The age in milliseconds after which a master's view of the members is ignored.
+/// The age in milliseconds after which a master's report on which other masters it can reach is
+/// ignored.
 const VIEW_AGE_MAX_MS: u64 = 5_000;
 
 impl Guard {
@@ -175,8 +179,9 @@ impl Guard {
         self.abort(AbortReason::Operator);
     }
 
-    /// Updates the guard with a note. Aborts the drill at once if the note shows a quarantined
-    /// master, differing state hashes or low disk space.
+    /// Updates the guard, which decides when to abort a drill (a planned fault test), with one
+    /// recorded observation. Aborts at once if the note shows a quarantined master, differing state
+    /// hashes or low disk space.
     pub fn handle_note(&mut self, note: &Note) {
         match note {
             Note::Phase { phase, .. } => {
@@ -185,21 +190,23 @@ impl Guard {
                 self.recent_outcomes.clear();
                 self.failing_since = None;
             }
-            Note::Write { ended_ms, end, .. } => {
-                if end.is_done() {
+            Note::Write { ended_ms, end: outcome, .. } => {
+                if outcome.is_done() {
                     self.last_write = Some(self.last_write.unwrap_or(0).max(*ended_ms));
                 }
-                self.recent_outcomes.push_back((*ended_ms, end.is_done()));
+                self.recent_outcomes.push_back((*ended_ms, outcome.is_done()));
             }
-            Note::Read { ended_ms, end, .. } => {
-                self.recent_outcomes.push_back((*ended_ms, end.is_done()))
+            Note::Read { ended_ms, end: outcome, .. } => {
+                self.recent_outcomes.push_back((*ended_ms, outcome.is_done()))
             }
-            Note::Status { at_ms, by, members, .. } => {
+            Note::Status { at_ms, by: reporter, members, .. } => {
                 if let Some((name, _)) = members.iter().find(|(_, member)| member.quarantined) {
                     self.abort(AbortReason::Quarantine(name.clone()));
                 }
-                self.views.insert(by.clone(), (*at_ms, members.clone()));
+                self.views.insert(reporter.clone(), (*at_ms, members.clone()));
             }
+
+            // All masters must have the same state hash at the same log index (`entry`).
             Note::Hash { master, entry, hash, .. } => match self.hashes.get(entry) {
                 Some((first_master, first_hash)) if first_hash != hash => {
                     self.abort(AbortReason::StateMismatch {
@@ -217,12 +224,13 @@ impl Guard {
                 }
             },
             Note::FreeSpace { master, percent, .. } => {
-                let least = self.limits.free_space_percent_min;
-                if *percent < least && !self.limits.disks.contains(master) {
+                // `limits.disks` are the masters whose disks the drill fills on purpose.
+                let percent_min = self.limits.free_space_percent_min;
+                if *percent < percent_min && !self.limits.disks.contains(master) {
                     self.abort(AbortReason::LowDiskSpace {
                         master: master.clone(),
                         percent: *percent,
-                        least,
+                        least: percent_min,
                     });
                 }
             }
@@ -255,7 +263,8 @@ impl Guard {
         }
     }
 
-    /// Aborts the drill if no write has been acknowledged for more than twice the objective.
+    /// Aborts the drill if no write has been acknowledged for more than twice the longest pause
+    /// that the scenario allows.
     fn check_write_gap(&mut self, now_ms: u64) {
         let objective_ms = self.limits.write_gap_ms;
         let gap_ms = now_ms.saturating_sub(self.last_write.unwrap_or(0));

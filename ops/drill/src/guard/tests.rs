@@ -3,7 +3,9 @@
 use super::*;
 use crate::note::OperationOutcome;
 
-/// Returns a guard in the injection phase, for a scenario that fills the disk of m3.
+/// Returns a guard (which decides when to abort a drill) in the phase in which faults are injected.
+/// The scenario fills the disk of m3, and `below_quorum` is whether it may break the quorum on
+/// purpose.
 fn guard(below_quorum: bool) -> Guard {
     let mut guard = Guard::new(GuardLimits {
         write_gap_ms: 4_000,
@@ -38,17 +40,17 @@ fn write(at: u64, succeeded: bool) -> Note {
 /// Returns the note of a status in which the master `by` reaches only the `reachable` ones of three
 /// voters.
 fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
-    let seen = |name: &&str| {
-        let seen = ObservedMember {
+    let member = |name: &&str| {
+        let member = ObservedMember {
             reachable: reachable.contains(name),
             votes: true,
             lag: None,
             quarantined: false,
         };
-        ((*name).to_owned(), seen)
+        ((*name).to_owned(), member)
     };
 
-    let members = ["m1", "m2", "m3"].iter().map(seen).collect();
+    let members = ["m1", "m2", "m3"].iter().map(member).collect();
     Note::Status { at_ms, by: by.into(), leader: None, term: 1, quorum: true, members }
 }
 
@@ -61,7 +63,7 @@ fn aborts_when_writes_pause_for_more_than_twice_the_objective() {
     let mut guard = guard(false);
     guard.handle_note(&write(1_000, true));
     guard.handle_time(9_000, &downed(&["m1"]));
-    assert_eq!(guard.reason(), None, "exactly twice");
+    assert_eq!(guard.reason(), None, "a pause of exactly twice the objective is tolerated");
 
     guard.handle_time(9_001, &downed(&["m1"]));
     assert_eq!(guard.reason(), Some(&AbortReason::WriteGap { gap_ms: 8_001, objective_ms: 4_000 }));
@@ -70,9 +72,12 @@ fn aborts_when_writes_pause_for_more_than_twice_the_objective() {
     assert!(matches!(guard.reason(), Some(AbortReason::WriteGap { .. })), "the first reason stays");
 }
 
+/// The guard decides when to abort a drill (a planned fault test). Checks that it tolerates failing
+/// writes while a fault is active, but not for ten seconds afterwards. Times are in milliseconds.
 #[test]
 fn aborts_on_sustained_errors_only_during_recovery() {
-    let mut guard = guard(false);
+    let below_quorum_allowed = false;
+    let mut guard = guard(below_quorum_allowed);
 
     // Every second write fails throughout this test. During injection that is tolerated.
     for at in (0..20_000).step_by(100) {
@@ -80,11 +85,7 @@ fn aborts_on_sustained_errors_only_during_recovery() {
         guard.handle_time(at, &downed(&["m1"]));
     }
 
-    assert_eq!(
-        guard.reason(),
-        None,
-        "half of the operations fail while a fault is there: that is the point"
-    );
+    assert_eq!(guard.reason(), None, "errors are expected while a fault is active");
 
     // During recovery it is tolerated for less than ten seconds, and then aborts the drill.
     guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
@@ -99,6 +100,7 @@ fn aborts_on_sustained_errors_only_during_recovery() {
         guard.handle_time(at, &downed(&[]));
     }
 
+    // `most` is the highest tolerated error rate, in percent.
     assert!(
         matches!(guard.reason(), Some(AbortReason::Errors { seconds: 10, most: 5, .. })),
         "{:?}",
@@ -128,13 +130,20 @@ fn short_bursts_of_errors_do_not_abort() {
     }
 }
 
+/// The guard decides when to abort a drill (a planned fault test). Checks that it aborts if a
+/// failure that the drill did not cause leaves no majority.
+///
+/// `status` takes the time in milliseconds, the reporting master and the masters that it reaches.
 #[test]
 fn aborts_when_an_unplanned_failure_breaks_the_quorum() {
-    let mut guard = guard(false);
+    let below_quorum_allowed = false;
+    let mut guard = guard(below_quorum_allowed);
+
+    // The drill has taken m1 down, and m2 and m3 still form a majority.
     guard.handle_note(&write(900, true));
     guard.handle_note(&status(1_000, "m2", &["m2", "m3"]));
     guard.handle_time(1_000, &downed(&["m1"]));
-    assert_eq!(guard.reason(), None, "the one that was taken was planned for");
+    assert_eq!(guard.reason(), None, "the drill took m1 down on purpose");
 
     // A master that is cut off reaches only itself, which reveals nothing about the others.
     guard.handle_note(&status(1_100, "m1", &["m1"]));
@@ -156,7 +165,8 @@ fn aborts_when_an_unplanned_failure_breaks_the_quorum() {
     assert_eq!(missing, &["m1", "m3"]);
 
     // The same failures do not abort a scenario that breaks the quorum on purpose.
-    let mut tolerant_guard = self::guard(true);
+    let below_quorum_allowed = true;
+    let mut tolerant_guard = self::guard(below_quorum_allowed);
     tolerant_guard.handle_note(&write(900, true));
     for at in [1_200, 4_200] {
         tolerant_guard.handle_note(&status(at, "m2", &["m2"]));
@@ -166,6 +176,8 @@ fn aborts_when_an_unplanned_failure_breaks_the_quorum() {
     assert_eq!(tolerant_guard.reason(), None, "the loss of the quorum is the scenario");
 }
 
+/// The guard decides when to abort a drill (a planned fault test). Checks that signs of diverged
+/// replicated state abort it, even in a scenario that may lose the quorum.
 #[test]
 fn aborts_on_differing_state_hashes_or_a_quarantined_master() {
     let hash = |master: &str, entry, hash: &str| Note::Hash {
@@ -176,7 +188,8 @@ fn aborts_on_differing_state_hashes_or_a_quarantined_master() {
     };
 
     // Hashes are compared only if they belong to the same log index.
-    let mut guard = guard(true);
+    let below_quorum_allowed = true;
+    let mut guard = guard(below_quorum_allowed);
     guard.handle_note(&hash("m1", 7, "aa"));
     guard.handle_note(&hash("m2", 8, "bb"));
     guard.handle_note(&hash("m2", 7, "aa"));
@@ -189,7 +202,7 @@ fn aborts_on_differing_state_hashes_or_a_quarantined_master() {
     );
 
     // A quarantined member in any master's status aborts the drill too.
-    let mut guard = self::guard(true);
+    let mut guard = self::guard(below_quorum_allowed);
     let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
     members.insert(
         "m9".into(),

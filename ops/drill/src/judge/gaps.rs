@@ -19,9 +19,9 @@ pub(super) fn write_gaps(
     let mut all_times: Vec<u64> = Vec::new();
     let mut times_by_master: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for note in notes {
-        if let Note::Write { master, ended_ms, end, .. } = note {
+        if let Note::Write { master, ended_ms, end: outcome, .. } = note {
             let times = times_by_master.entry(master.clone()).or_default();
-            if end.is_done() {
+            if outcome.is_done() {
                 times.push(*ended_ms);
                 all_times.push(*ended_ms);
             }
@@ -76,7 +76,7 @@ pub(super) fn minion_gaps(
         notes.iter().any(|note| matches!(note, Note::Revoked { minion, .. } if minion == wanted))
     };
 
-    // Replays the moves to find the masters that each minion was connected to at a given time.
+    // Replays these changes to find the masters that each minion was connected to at a given time.
     let connections_at = |time_ms: u64| {
         let mut connections: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (_, minion, master, attached) in moves.iter().filter(|(at, ..)| *at <= time_ms) {
@@ -93,7 +93,8 @@ pub(super) fn minion_gaps(
     let before = connections_at(start_ms);
     let after = connections_at(end_ms);
 
-    // A revoked minion is disconnected on purpose, so it does not count.
+    // Find the minions that depended only on faulted masters. A minion whose key the drill revoked
+    // is disconnected on purpose, so it does not count.
     let orphans = before.iter().filter(|(minion, masters)| {
         !masters.is_empty()
             && masters.iter().all(|master| faulted_masters.contains(*master))
@@ -153,23 +154,28 @@ pub(super) fn recovery(notes: &[Note], start_ms: u64) -> Recovery {
     // Ignore the old leader's own statuses, since it may not have noticed its replacement.
     let later_statuses =
         || statuses.iter().filter(|(at, by, ..)| *at > start_ms && *by != old_leader);
-    let elected = later_statuses().find(|(_, _, leader, quorum, status_term)| {
+
+    // The election is the first status with a quorum, a newer term and another leader.
+    let elected_at_ms = later_statuses().find(|(_, _, leader, quorum, status_term)| {
         *quorum && *status_term > term && leader.is_some_and(|leader| leader != old_leader)
     });
-    let Some((elected, ..)) = elected else { return Recovery::default() };
+    let Some((elected_at_ms, ..)) = elected_at_ms else { return Recovery::default() };
 
     // Detection is the first status with another leader, no quorum or a newer term.
     let detected = later_statuses().find(|(_, _, leader, quorum, status_term)| {
         *leader != Some(old_leader) || !quorum || *status_term > term
     });
+
+    // Count only writes that began after the fault and were acknowledged after the election.
     let first_write = notes.iter().filter_map(|note| {
-        let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
-        (end.is_done() && *began_ms >= start_ms && *ended_ms >= *elected).then_some(*ended_ms)
+        let Note::Write { began_ms, ended_ms, end: outcome, .. } = note else { return None };
+        (outcome.is_done() && *began_ms >= start_ms && *ended_ms >= *elected_at_ms)
+            .then_some(*ended_ms)
     });
 
     Recovery {
         detect_ms: detected.map(|(at, ..)| at - start_ms),
-        elect_ms: Some(elected - start_ms),
+        elect_ms: Some(elected_at_ms - start_ms),
         first_write_ms: first_write.min().map(|at| at - start_ms),
         minions_back_ms: None,
     }

@@ -45,10 +45,10 @@ pub(super) fn find_lost_writes(notes: &[Note], lost: &mut Examples) {
     let mut acked: Vec<AckedWrite> = notes
         .iter()
         .filter_map(|note| {
-            let Note::Write { began_ms, ended_ms, value, entry, end, .. } = note else {
+            let Note::Write { began_ms, ended_ms, value, entry, end: outcome, .. } = note else {
                 return None;
             };
-            if !end.is_done() {
+            if !outcome.is_done() {
                 return None;
             }
             let entry = (*entry)?;
@@ -111,8 +111,8 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
     let unacknowledged: BTreeSet<u64> = notes
         .iter()
         .filter_map(|note| {
-            let Note::Write { value, end, .. } = note else { return None };
-            (!end.is_done()).then_some(*value)
+            let Note::Write { value, end: outcome, .. } = note else { return None };
+            (!outcome.is_done()).then_some(*value)
         })
         .collect();
 
@@ -120,8 +120,10 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
     let mut reads: Vec<(u64, u64, &String)> = notes
         .iter()
         .filter_map(|note| {
-            let Note::Read { began_ms, value, end, master, .. } = note else { return None };
-            end.is_done().then_some((*began_ms, *value, master))
+            let Note::Read { began_ms, value, end: outcome, master, .. } = note else {
+                return None;
+            };
+            outcome.is_done().then_some((*began_ms, *value, master))
         })
         .collect();
     reads.sort_unstable();
@@ -170,6 +172,7 @@ pub(super) fn check_jobs(
     let mut counts = Counts::default();
 
     // Index the minions' logs by minion and jid, and report jobs that ran more than once.
+    // A `Ran` note is one minion's log. `failed` holds the error if it could not be read.
     let mut executions: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let mut minions_with_log: BTreeSet<&str> = BTreeSet::new();
     for note in notes {
@@ -226,7 +229,8 @@ pub(super) fn check_jobs(
             let masters_with_job = records.iter().filter(|(_, known, ..)| *known).count();
             let masters_with_return = returned.count();
 
-            // If all masters have the return, the minion's log must confirm that a marker job ran.
+            // If all masters have the return, and the job was one that logs its execution on the
+            // minion (`Mark`), that log must confirm that it ran.
             if masters_with_job > 0 && masters_with_return == masters_with_job {
                 counts.returned += 1;
                 if *kind == JobKind::Mark

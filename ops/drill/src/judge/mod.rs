@@ -106,7 +106,7 @@ pub struct Counts {
     pub reads: u64,
     /// The number of test jobs that were acknowledged.
     pub jobs: u64,
-    /// The number of returns expected for these jobs, one per targeted minion.
+    /// The number of returns expected for the acknowledged test jobs, one per targeted minion.
     pub returns_due: u64,
     /// The number of returns that the masters have stored.
     pub returned: u64,
@@ -144,8 +144,8 @@ pub struct Findings {
     /// Descriptions of other violated guarantees, such as masters whose data differs.
     #[serde(alias = "broken")]
     pub violations: Vec<String>,
-    /// The longest time for which a minion was still served after the rejection of its key was
-    /// acknowledged, in milliseconds. Null if no key was revoked.
+    /// The longest time for which a minion still had a session with a master after the rejection of
+    /// its key was acknowledged, in milliseconds. Null if no key was revoked.
     pub revoked_ms: Option<u64>,
     /// The distribution of the time from submitting a `test.ping` until all its returns were seen,
     /// in milliseconds.
@@ -156,8 +156,8 @@ pub struct Findings {
     pub unknown: Vec<String>,
 }
 
-/// Evaluates a drill's `notes` against its `objectives`, and returns the measurements and the
-/// verdict.
+/// Evaluates a drill's `notes` (its recorded actions and observations) against its `objectives`,
+/// and returns the measurements and the verdict.
 ///
 /// `faulted_masters` are the masters whose minions the scenario forces to reconnect. `aborted` is
 /// the reason why the drill was aborted, if it was.
@@ -174,11 +174,12 @@ pub fn judge(
         })
     };
 
-    // Measure from the first fault to the tally. A drill that stopped early may lack either.
+    // Measure from the first fault to the start of the final collection of job results (the tally).
+    // A drill that stopped early may lack either.
     let injection_start = phase_start(Phase::Injection);
     let tally_start = phase_start(Phase::Tally);
     let start_ms = injection_start.unwrap_or(0);
-    let end = tally_start.unwrap_or_else(|| notes.iter().map(end_time_ms).max().unwrap_or(0));
+    let end_ms = tally_start.unwrap_or_else(|| notes.iter().map(end_time_ms).max().unwrap_or(0));
 
     // Look for lost and duplicated operations.
     let mut lost = Examples::default();
@@ -189,12 +190,13 @@ pub fn judge(
     count_writes_and_reads(notes, &mut counts);
 
     // Measure the outages and collect other violations.
-    let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end);
+    let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end_ms);
     let (reconnect_times, minions_missing, minions_back_ms) =
-        minion_gaps(notes, start_ms, end, faulted_masters);
+        minion_gaps(notes, start_ms, end_ms, faulted_masters);
     let (revoked_ms, mut violations) = check_revocations(notes);
     violations.extend(other_violations(notes));
     if injection_start.is_some() && counts.writes == 0 {
+        // Canary writes are the drill's own test writes.
         unknown.push("no canary write was ever acknowledged".into());
     }
 
@@ -216,14 +218,16 @@ pub fn judge(
         unknown,
     };
 
-    findings.objectives = evaluate_objectives(objectives, &findings, injection_start.is_some());
-    findings.verdict =
-        verdict(&findings, aborted, injection_start.is_some() && tally_start.is_some());
+    let was_injected = injection_start.is_some();
+    let ran_to_end = was_injected && tally_start.is_some();
+    findings.objectives = evaluate_objectives(objectives, &findings, was_injected);
+    findings.verdict = verdict(&findings, aborted, ran_to_end);
     findings
 }
 
-/// Decides the verdict from the findings. `is_complete` is whether the drill reached both its
-/// injection phase and its tally.
+/// Decides a drill's verdict from its measurements. `aborted` is the reason if it was aborted.
+/// `is_complete` is whether it got as far as injecting its faults and collecting the final job
+/// results.
 fn verdict(findings: &Findings, aborted: Option<&AbortReason>, is_complete: bool) -> Verdict {
     let missed = findings.objectives.iter().any(|objective| objective.met == Some(false))
         || !findings.violations.is_empty();
@@ -280,9 +284,11 @@ fn evaluate_objectives(
         });
     }
 
+    // These two findings are (count, examples), and their counts have no unit.
     results.push(at_most("lost", objectives.lost, findings.lost.0, ""));
     results.push(at_most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
 
+    // This objective limits how long a minion may keep its session after its key is rejected.
     if let Some(objective) = objectives.revoked_ms {
         let measured = findings
             .revoked_ms
@@ -322,9 +328,9 @@ fn end_time_ms(note: &Note) -> u64 {
     }
 }
 
-/// Evaluates the drill's key revocations. Returns the longest time for which a revoked minion was
-/// still served (in milliseconds, or `None` if no key was revoked), and a violation for each job
-/// that such a minion returned.
+/// Evaluates the minion keys that the drill rejected on purpose. Returns the longest time for which
+/// such a minion still had a session with a master (in milliseconds, or `None` if no key was
+/// rejected), and a violation for each job that such a minion returned.
 fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
     let mut longest = None;
     let mut violations = Vec::new();

@@ -8,8 +8,8 @@ const FAULT_MS: u64 = 5_000;
 /// The time at which the test drills end, in milliseconds.
 const END_MS: u64 = 60_000;
 
-/// Returns the note of a write of `value` that began at `began`, took `took` milliseconds and was
-/// acknowledged at log index `entry`.
+/// Returns the record of a test write of `value` that began at `began` (in milliseconds since the
+/// drill began), took `took` milliseconds and was acknowledged at log index `entry`.
 fn write(master: &str, began: u64, took: u64, value: u64, entry: u64) -> Note {
     let began_ms = began;
     let ended_ms = began + took;
@@ -80,6 +80,8 @@ fn execution_log(jobs: &[(&str, u64)]) -> Note {
 /// Returns the notes of a successful drill. The leader m1 fails after 5 s, m2 takes over 1.2 s
 /// later, and the minion `web-1` moves from m1 to m2.
 fn successful_drill() -> Vec<Note> {
+    // `moved` ends with whether the minion connected or disconnected. `status` takes the time, the
+    // reporting master, the leader, the term and whether there is a quorum.
     let mut notes = vec![
         Note::Phase { at_ms: 0, phase: Phase::Steady },
         moved(10, "web-1", "m1", true),
@@ -99,8 +101,8 @@ fn successful_drill() -> Vec<Note> {
         execution_log(&[("j1", 1)]),
     ];
 
-    // Add a write every 100 ms with rising log indexes. None is acknowledged between 4,910 and
-    // 6,500 ms.
+    // Add a write every 100 ms that takes 10 ms, with rising values (from 1,000) and log indexes
+    // (from 50). None is acknowledged between 4,910 and 6,500 ms.
     let times = (0..4_950).step_by(100).chain((6_490..END_MS).step_by(100));
     notes.extend(
         times
@@ -215,7 +217,7 @@ fn stale_consistent_read_is_a_loss() {
     // Reading a newer value is fine, and so is reading a write whose outcome is unknown.
     let mut notes = successful_drill();
     notes.push(read(8_000, 1_400));
-    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Pass, "one that is newer is none");
+    assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Pass, "a newer value is not stale");
 
     notes.push(Note::Write {
         master: "m3".into(),
@@ -230,7 +232,7 @@ fn stale_consistent_read_is_a_loss() {
     assert_eq!(
         judge_with_defaults(&notes).verdict,
         Verdict::Pass,
-        "nor is one whose writer was told nothing"
+        "the value of an unacknowledged write is not stale"
     );
 }
 
@@ -248,6 +250,11 @@ fn write_forwarded_to_a_second_leader_is_not_lost_despite_its_later_index() {
     assert_eq!(judge_with_defaults(&notes).lost.0, 0);
 }
 
+/// Checks when the evaluation of a drill (a planned fault test) counts a job as lost. Each case
+/// adds a job `j2` to the observations of a successful drill.
+///
+/// `job_record` lists the minions whose returns a master has. `execution_log` gives how often the
+/// minion ran each job.
 #[test]
 fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
     // The minion ran the job, but no master has its return.
@@ -305,7 +312,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
     assert_eq!(
         (findings.verdict, findings.counts.not_run),
         (Verdict::Pass, 1),
-        "what never ran is not lost"
+        "a job that never ran has no return to lose"
     );
 }
 
@@ -338,12 +345,12 @@ fn missing_evidence_gives_an_unknown_verdict() {
     });
     assert_eq!(judge_with_defaults(&notes).verdict, Verdict::Unknown);
 
-    let mut cut = successful_drill();
-    cut.retain(|note| !matches!(note, Note::Phase { phase: Phase::Tally, .. }));
+    let mut unfinished = successful_drill();
+    unfinished.retain(|note| !matches!(note, Note::Phase { phase: Phase::Tally, .. }));
     assert_eq!(
-        judge_with_defaults(&cut).verdict,
+        judge_with_defaults(&unfinished).verdict,
         Verdict::Unknown,
-        "one that did not come to its end"
+        "a drill that did not finish is inconclusive"
     );
 }
 
@@ -361,8 +368,11 @@ fn aborted_drill_has_the_verdict_aborted_unless_a_job_ran_twice() {
     );
 }
 
+/// Checks how a drill (a planned fault test) measures a key revocation: from the rejection until a
+/// master was last seen to have a session with the minion.
 #[test]
 fn revocation_time_lasts_until_the_minion_was_last_seen_served() {
+    // The key is rejected from 10 s to 20 s, and the minion may keep a session for at most 5 s.
     let revoked = Note::Revoked { at_ms: 10_000, minion: "web-1".into(), until_ms: Some(20_000) };
     let served = |at_ms| Note::Served { at_ms, master: "m3".into(), minion: "web-1".into() };
     let with_revocation = Objectives { revoked_ms: Some(5_000), ..objectives() };
@@ -378,19 +388,19 @@ fn revocation_time_lasts_until_the_minion_was_last_seen_served() {
     assert_eq!((late.verdict, late.revoked_ms), (Verdict::Missed, Some(6_000)));
 
     // A return from the revoked minion is a violation.
-    let mut obeyed = job("j9", "web-1");
-    if let Note::Job { kind, .. } = &mut obeyed {
+    let mut revoked_job = job("j9", "web-1");
+    if let Note::Job { kind, .. } = &mut revoked_job {
         *kind = JobKind::Revoked;
     }
 
-    let obeyed = judged(vec![revoked, obeyed, job_record("j9", "m2", &["web-1"])]);
-    assert_eq!(obeyed.verdict, Verdict::Missed);
-    assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
+    let findings = judged(vec![revoked, revoked_job, job_record("j9", "m2", &["web-1"])]);
+    assert_eq!(findings.verdict, Verdict::Missed);
+    assert!(findings.violations[0].contains("j9"), "{:?}", findings.violations);
 
     assert_eq!(
         judged(vec![]).verdict,
         Verdict::Unknown,
-        "nothing was revoked, and it should have been"
+        "the objective cannot be measured if no key was revoked"
     );
 }
 

@@ -31,7 +31,7 @@ pub struct MasterFacts {
     pub is_voter: bool,
     /// Whether the other masters can reach this master.
     pub reachable: bool,
-    /// The number of minions that are attached to this master.
+    /// The number of minions that are connected to this master.
     pub minions: u64,
 }
 
@@ -182,6 +182,8 @@ impl VoterFloor {
 pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
     let mut refused = unmet_preconditions(scenario, cluster);
     let mut steps = Vec::new();
+
+    // `cursor_ms` is the earliest time at which the next action can start.
     let mut cursor_ms = 0;
 
     // Resolve each action and track its impact. An outage is (start in ms, end in ms, master).
@@ -211,6 +213,7 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
                 losing_minions.extend(masters.iter().cloned());
             }
             ActionKind::Restart => {
+                // Masters restart one after another, so their outages do not overlap.
                 for name in &masters {
                     outages.push((cursor_ms, cursor_ms + RESTART_MS, name.clone()));
                     cursor_ms += RESTART_MS;
@@ -223,6 +226,7 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
                 cursor_ms += for_ms;
             }
             ActionKind::Revoke | ActionKind::Wait => cursor_ms += for_ms,
+            // These actions take no master offline and are planned as taking no time.
             ActionKind::Slow
             | ActionKind::Clock
             | ActionKind::Transfer
@@ -360,10 +364,11 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
         Target::Leader => vec![leader.to_owned()],
         Target::Follower => followers.into_iter().take(1).collect(),
         Target::MostMinions => {
-            let most = cluster.masters.iter().max_by(|one, other| {
+            // On a tie, take the master whose name sorts first.
+            let busiest = cluster.masters.iter().max_by(|one, other| {
                 one.minions.cmp(&other.minions).then_with(|| other.name.cmp(&one.name))
             });
-            most.map(|master| vec![master.name.clone()]).unwrap_or_default()
+            busiest.map(|master| vec![master.name.clone()]).unwrap_or_default()
         }
         Target::Minority => followers.into_iter().take(minority_size).collect(),
         Target::LeaderMinority if minority_size == 0 => Vec::new(),
@@ -371,11 +376,14 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
             .chain(followers.into_iter().take(minority_size - 1))
             .collect(),
         Target::All => names_where(&|_| true),
+        // Every master, with the leader last.
         Target::Each => {
             let mut each = names_where(&|master| master.name != leader);
             each.push(leader.to_owned());
             each
         }
+
+        // The masters of the smallest region that does not hold the leader.
         Target::OtherRegion => {
             let mut regions: BTreeMap<&str, usize> = BTreeMap::new();
             for master in &cluster.masters {
@@ -411,7 +419,8 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
 }
 
 /// Returns the faults that carry out `action` against `masters`, each with the name of the master
-/// that injects it. Actions that use the ordinary API, such as a drain, need no faults.
+/// that must inject it into itself. Actions that use the ordinary API, such as transferring
+/// leadership, need no faults.
 fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(String, Fault)> {
     let all_except = |excluded: &[String]| -> BTreeSet<String> {
         cluster
@@ -444,11 +453,15 @@ fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(S
         }
         ActionKind::Cut => {
             let direction = action.direction.unwrap_or_default();
-            let minions = action.minions.unwrap_or(false);
+            let cuts_minions = action.minions.unwrap_or(false);
+
+            // `held_by` says which side of the cut drops the traffic.
             match action.held_by.unwrap_or_default() {
-                Holder::Target => {
-                    on_each_target(Fault::Cut { peers: all_except(masters), direction, minions })
-                }
+                Holder::Target => on_each_target(Fault::Cut {
+                    peers: all_except(masters),
+                    direction,
+                    minions: cuts_minions,
+                }),
                 Holder::Others => {
                     // The other masters enforce the cut, so the direction is reversed: the targets'
                     // outgoing traffic is their incoming traffic.
@@ -466,11 +479,11 @@ fn faults(action: &Action, masters: &[String], cluster: &ClusterFacts) -> Vec<(S
                         all_except(masters).into_iter().map(cut_from_targets).collect();
 
                     // Only the targets themselves can cut off their own minions.
-                    if minions {
+                    if cuts_minions {
                         all.extend(on_each_target(Fault::Cut {
                             peers: BTreeSet::new(),
                             direction: Direction::Both,
-                            minions,
+                            minions: cuts_minions,
                         }));
                     }
 
@@ -501,12 +514,13 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
         ActionKind::Freeze => format!("freeze {targets} for {seconds} s"),
         ActionKind::Restart => format!("restart {targets} in order, one after the other"),
         ActionKind::Cut => {
-            let way = match action.direction.unwrap_or_default() {
+            let direction_text = match action.direction.unwrap_or_default() {
                 Direction::Both => "from the others",
+                // `Out` blocks what the targets send, and `In` what they receive.
                 Direction::Out => "from the others: it hears and is not heard,",
                 Direction::In => "from the others: it is heard and hears nothing,",
             };
-            format!("cut {targets} off {way}{minions} for {seconds} s")
+            format!("cut {targets} off {direction_text}{minions} for {seconds} s")
         }
         ActionKind::Slow => {
             format!(
@@ -542,10 +556,11 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
     }
 }
 
-/// Returns the masters that are offline at the moment when the fewest voters are left. Of several
-/// such moments, picks the one with the most masters offline.
+/// Returns the masters that are offline at the moment when the fewest Raft voters are left. Of
+/// several such moments, picks the one with the most masters offline.
 ///
-/// Each outage is its start and end time in milliseconds, and the master's name.
+/// Each outage is its start and end time in milliseconds, and the master's name. `floor` knows
+/// which masters are voters.
 fn offline_at_worst_moment(outages: &[(u64, u64, String)], floor: &VoterFloor) -> BTreeSet<String> {
     let offline_at = |moment: u64| -> BTreeSet<String> {
         let ongoing = outages.iter().filter(|(from, to, _)| *from <= moment && moment < *to);

@@ -59,9 +59,11 @@ fn every_shipped_scenario_may_be_run_on_three_masters_in_three_regions() {
     }
 }
 
+/// Checks which masters each kind of `target` in a drill's scenario selects, in a cluster of five
+/// that `m1` leads. A target without matches must make the plan refuse the drill.
 #[test]
 fn targets_resolve_to_master_names() {
-    let scene = healthy_cluster(5);
+    let cluster = healthy_cluster(5);
     for (target, expect) in [
         ("leader", vec!["m1"]),
         ("follower", vec!["m2"]),
@@ -75,7 +77,7 @@ fn targets_resolve_to_master_names() {
         ("master:m5", vec!["m5"]),
     ] {
         let action = format!("  - {{ do: clock, target: '{target}', offset_ms: 1, for_ms: 1 }}\n");
-        let plan = plan(&scenario(&action, ""), &scene);
+        let plan = plan(&scenario(&action, ""), &cluster);
         assert_eq!(
             plan.steps.first().map(|step| step.masters.clone()),
             Some(expect.iter().map(|name| (*name).to_owned()).collect()),
@@ -84,13 +86,15 @@ fn targets_resolve_to_master_names() {
     }
 
     let absent =
-        plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &scene);
+        plan(&scenario("  - { do: crash, target: 'region:mars', for_ms: 1 }\n", ""), &cluster);
     assert!(
         absent.refused[0].contains("\"region:mars\"") && absent.refused[0].contains("m1, m2"),
         "{absent:?}"
     );
 }
 
+/// Checks that planning refuses a drill (a fault test) that would leave too few voters. `refused`
+/// holds the reasons, and `voters_left` is (voters left, majority).
 #[test]
 fn losing_the_quorum_is_refused_unless_the_scenario_allows_it() {
     // The crash and the cut overlap, so two masters are offline at once.
@@ -104,22 +108,22 @@ fn losing_the_quorum_is_refused_unless_the_scenario_allows_it() {
     );
     assert!(
         plan(&scenario(overlapping, "below_quorum: true"), &healthy_cluster(3)).refused.is_empty(),
-        "unless it is the scenario"
+        "a scenario may lose the quorum on purpose"
     );
     assert!(
         plan(&scenario(overlapping, ""), &healthy_cluster(5)).refused.is_empty(),
-        "five bear it"
+        "five masters tolerate two failures"
     );
     assert!(
         !plan(&scenario(overlapping, "spare_voters: 1"), &healthy_cluster(5)).refused.is_empty(),
-        "but not with one to spare"
+        "five masters have no spare voter after two failures"
     );
 
     // The same faults are allowed if they do not overlap.
     let later = overlapping.replace("at_ms: 4000", "at_ms: 6000");
     assert!(
         plan(&scenario(&later, ""), &healthy_cluster(3)).refused.is_empty(),
-        "one after the other"
+        "faults that do not overlap keep the quorum"
     );
 
     // A voter that is already unreachable counts as offline.
@@ -129,7 +133,7 @@ fn losing_the_quorum_is_refused_unless_the_scenario_allows_it() {
         plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &degraded);
     assert!(
         refused.refused[0].contains("1 of 3 voters would be left"),
-        "a silent voter counts: {refused:?}"
+        "an unreachable voter counts as offline: {refused:?}"
     );
 }
 
@@ -140,15 +144,15 @@ fn overlaps_are_computed_from_the_actual_start_of_each_action() {
     let cut = "  - { do: cut, target: leader, at_ms: 60000, for_ms: 5000 }\n";
     assert!(
         refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 60000 }}\n")),
-        "both at 60 s"
+        "the cut and the restart both begin at 60 s"
     );
     assert!(
         refused(&format!("{cut}  - {{ do: restart, target: follower }}\n")),
-        "it comes behind the cut, not before"
+        "an unscheduled restart begins right after the cut has begun"
     );
     assert!(
         !refused(&format!("{cut}  - {{ do: restart, target: follower, at_ms: 65000 }}\n")),
-        "one after the other"
+        "the restart begins when the cut has ended"
     );
 
     // The wait delays the crash from 5 s to 20 s. The crash then lasts until 30 s and overlaps the
@@ -161,8 +165,8 @@ fn overlaps_are_computed_from_the_actual_start_of_each_action() {
 
 #[test]
 fn the_worst_moment_is_the_one_with_the_fewest_voters() {
-    let mut scene = healthy_cluster(6);
-    for learner in &mut scene.masters[3..] {
+    let mut cluster = healthy_cluster(6);
+    for learner in &mut cluster.masters[3..] {
         learner.is_voter = false;
     }
 
@@ -170,7 +174,7 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
         format!("  - {{ do: cut, target: 'master:{name}', at_ms: {at}, for_ms: 1000 }}\n")
     };
     let learners = [cut("m4", 0), cut("m5", 0), cut("m6", 0)].concat();
-    let harmless = plan(&scenario(&learners, ""), &scene);
+    let harmless = plan(&scenario(&learners, ""), &cluster);
     assert_eq!(
         (harmless.refused, harmless.voters_left),
         (vec![], (3, 2)),
@@ -178,7 +182,7 @@ fn the_worst_moment_is_the_one_with_the_fewest_voters() {
     );
 
     let voters = [cut("m2", 5000), cut("m3", 5000)].concat();
-    let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &scene);
+    let refused = plan(&scenario(&format!("{learners}{voters}"), ""), &cluster);
     assert_eq!((refused.offline, refused.voters_left), (names(&["m2", "m3"]), (1, 2)));
     assert!(refused.refused[0].contains("m2, m3") && refused.refused[0].contains("1 of 3 voters"));
 }
@@ -193,21 +197,21 @@ fn the_voter_floor_rejects_losing_a_majority_unless_the_scenario_allows_it() {
     let all = scenario("  - { do: crash, target: all, for_ms: 5000 }\n", "below_quorum: true");
     assert!(
         VoterFloor::for_scenario(&all, &healthy_cluster(3)).tolerates(&names(&["m1", "m2", "m3"])),
-        "unless it is the scenario"
+        "a scenario may lose the quorum on purpose"
     );
 }
 
 #[test]
 fn all_unmet_preconditions_are_reported_together_with_their_fixes() {
-    let mut scene = healthy_cluster(3);
-    scene.drills_allowed = false;
-    scene.running_drill = Some("d7".into());
-    scene.api_reachable.remove("m3");
-    scene.sacrifice = None;
-    scene.backup_age_s = Some(90_000);
+    let mut cluster = healthy_cluster(3);
+    cluster.drills_allowed = false;
+    cluster.running_drill = Some("d7".into());
+    cluster.api_reachable.remove("m3");
+    cluster.sacrifice = None;
+    cluster.backup_age_s = Some(90_000);
 
     let preconditions = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
-    let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", preconditions), &scene);
+    let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", preconditions), &cluster);
     let reasons = plan.refused.join("\n");
     for expected in [
         "drills_allowed true",

@@ -15,6 +15,8 @@ pub fn render(report: &Report) -> String {
     let mut failures = 0;
     let mut skipped = 0;
     let mut tests = 0;
+
+    // Appends a test case: passed for `Some(true)`, failed for `Some(false)`, skipped for `None`.
     let mut add_case = |name: &str, met: Option<bool>, message: &str| {
         tests += 1;
         let name = escape_xml(name);
@@ -40,11 +42,11 @@ pub fn render(report: &Report) -> String {
         );
     };
 
-    for check in &findings.objectives {
+    for objective in &findings.objectives {
         add_case(
-            &check.name,
-            check.met,
-            &format!("{} is wanted, {} was measured", check.objective, check.measured),
+            &objective.name,
+            objective.met,
+            &format!("{} is wanted, {} was measured", objective.objective, objective.measured),
         );
     }
 

@@ -67,7 +67,7 @@ pub struct Report {
     pub versions: BTreeMap<String, String>,
     /// A digest of the cluster's settings and of its master list.
     pub digest: String,
-    /// The random seed from which the canaries were chosen.
+    /// The random seed from which the minions that ran the test jobs were chosen.
     pub seed: u64,
     /// The canaries: the minions that ran the drill's test jobs.
     pub canaries: Vec<String>,
@@ -108,13 +108,16 @@ impl Report {
         }
     }
 
-    /// Returns table rows that compare the forecast with the measurements.
+    /// Returns table rows that compare the impact that was predicted before the drill with its
+    /// measurements.
     ///
-    /// Each row has the figure's name, the predicted value, the measured value and the deviation.
-    /// There are no rows if the run had no forecast.
+    /// Each row has the measurement's name, the predicted value, the measured value and the
+    /// deviation. There are no rows if the run had no forecast.
     pub fn forecast_rows(&self) -> Vec<[String; 4]> {
         let Some(forecast) = &self.forecast else { return Vec::new() };
 
+        // The write gap is the longest pause in writes. The forecast gives a range for it, or none
+        // if it expects writes to stop.
         let gap = self.findings.write_gap_ms;
         let (predicted_gap, gap_deviation) = match forecast.write_gap_ms {
             None => ("writes stop".to_owned(), "it cannot be held against a figure".to_owned()),
@@ -175,6 +178,7 @@ impl Report {
         let steps: Vec<&str> =
             self.plan.steps.iter().map(|step| step.description.as_str()).collect();
 
+        // `lost` and `duplicated` are pairs of a count and example descriptions.
         let problems: Vec<&String> = findings
             .lost
             .1
@@ -244,7 +248,7 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
 /// Reads every report in the directory `reports`, oldest first, each with its subdirectory. Skips
 /// entries whose `report.json` is missing, too large or invalid.
 pub fn read_all(reports: &Path) -> Vec<(PathBuf, Report)> {
-    let mut found: Vec<(PathBuf, Report)> = std::fs::read_dir(reports)
+    let mut runs: Vec<(PathBuf, Report)> = std::fs::read_dir(reports)
         .into_iter()
         .flatten()
         .flatten()
@@ -257,8 +261,8 @@ pub fn read_all(reports: &Path) -> Vec<(PathBuf, Report)> {
             Some((entry.path(), serde_json::from_str::<Report>(&text).ok()?))
         })
         .collect();
-    found.sort_by(|(_, one), (_, other)| one.started.cmp(&other.started));
-    found
+    runs.sort_by(|(_, one), (_, other)| one.started.cmp(&other.started));
+    runs
 }
 
 /// Returns the figures of the latest run of `scenario` on `cluster`, or `None` if the directory
@@ -273,6 +277,8 @@ pub fn previous(reports: &Path, scenario: &str, cluster: &str) -> Option<Previou
 /// each. `aborted` is the reason why the drill was aborted, if it was.
 pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     let mut actions = Vec::new();
+
+    // `lost` and `duplicated` are pairs of a count and example descriptions.
     if findings.lost.0 > 0 || findings.duplicated.0 > 0 {
         actions.push(
             "Something acknowledged is lost or was done twice: \
@@ -287,12 +293,12 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     }
 
     // List the missed objectives. Lost and duplicated operations were covered above.
-    for check in findings.objectives.iter().filter(|check| {
-        check.met == Some(false) && check.name != "lost" && check.name != "duplicated"
+    for objective in findings.objectives.iter().filter(|objective| {
+        objective.met == Some(false) && objective.name != "lost" && objective.name != "duplicated"
     }) {
         actions.push(format!(
             "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
-            check.name, check.measured, check.objective
+            objective.name, objective.measured, objective.objective
         ));
     }
 

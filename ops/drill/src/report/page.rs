@@ -44,6 +44,8 @@ pub fn page(report: &Report, notes: &[Note]) -> String {
 fn header(report: &Report) -> Markup {
     let scenario = &report.scenario;
     let findings = &report.findings;
+
+    // `class` is the CSS class of the verdict's box.
     let (class, explanation) = match findings.verdict {
         Verdict::Pass => ("pass", "Every objective was met.".to_owned()),
         Verdict::Missed => ("bad", "An objective was missed or a promise broken.".to_owned()),
@@ -116,7 +118,8 @@ fn timeline(notes: &[Note]) -> Markup {
     }
 }
 
-/// Renders the duration of each stage of the recovery, and the outages of writes and minions.
+/// Renders the section of a drill's HTML report with the duration of each stage of the recovery,
+/// and the outages of writes and minions. Canaries are the minions that receive test jobs.
 fn recovery(findings: &Findings) -> Markup {
     let recovery = findings.recovery;
     let stages = [
@@ -175,7 +178,8 @@ fn optional_millis(millis: Option<u64>) -> String {
     millis.map_or_else(|| "–".to_owned(), human_millis)
 }
 
-/// Renders how many operations were lost or duplicated, and what was checked to find that out.
+/// Renders the section of a drill's HTML report on how many operations were lost or duplicated, and
+/// what was checked to find that out. Canaries are the minions that receive test jobs.
 fn consistency(findings: &Findings) -> Markup {
     let counts = &findings.counts;
     let (lost_count, lost) = &findings.lost;

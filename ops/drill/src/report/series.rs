@@ -30,6 +30,7 @@ pub fn from_notes(notes: &[Note]) -> Series {
 
     let length_ms = end_times.max().unwrap_or(0).max(1);
 
+    // Plot each write at its end time. A successful write carries its latency.
     let writes = notes.iter().filter_map(|note| {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
         let ended = match end {
@@ -65,8 +66,9 @@ pub fn from_notes(notes: &[Note]) -> Series {
     series
 }
 
-/// Returns one band on the timeline for each injected fault, sorted by time. A fault whose end was
-/// not observed lasts until the recovery phase begins.
+/// Returns one band (a labelled time span on the report's timeline) for each injected fault, sorted
+/// by time. A fault whose end was not observed lasts until the recovery phase begins, or else until
+/// `length_ms`, the end of the timeline.
 fn fault_bands(notes: &[Note], length_ms: u64) -> Vec<Band> {
     let recovery_start_ms = notes.iter().find_map(|note| {
         let Note::Phase { at_ms, phase: Phase::Recovery } = note else { return None };
@@ -105,7 +107,8 @@ fn fault_bands(notes: &[Note], length_ms: u64) -> Vec<Band> {
     bands
 }
 
-/// Returns one band on the timeline for each Raft term, named after the term's leader.
+/// Returns one band (a labelled time span on the report's timeline) for each Raft term, named after
+/// the term's leader. The last lasts until `length_ms`, the end of the timeline.
 ///
 /// Only reports from masters with a quorum count. Reports of an older term are ignored, because a
 /// master that was cut off keeps naming the former leader.
@@ -164,7 +167,8 @@ fn attached_minion_counts(notes: &[Note]) -> Vec<(u64, u64)> {
         .collect();
     moves.sort_by_key(|(at, ..)| *at);
 
-    // Replay the moves. A minion can be attached to more than one master while it moves.
+    // Replay the connections and disconnections. A minion can be connected to more than one master
+    // while it switches.
     let mut masters_by_minion: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: Vec<(u64, u64)> = Vec::new();
     for (at, minion, master, attached) in moves {

@@ -48,6 +48,7 @@ fn leader_crash_notes() -> Vec<Note> {
 /// Returns a report of the leader-crash drill, aborted for the given reason if there is one. The
 /// operator's name is a script tag, to test escaping.
 fn report(aborted: Option<&AbortReason>) -> Report {
+    // The first shipped scenario is the leader crash. "x" is the file name for error messages.
     let scenario = parse("x", SHIPPED[0].1).expect("shipped");
     let findings = judge(
         &scenario.objectives,
@@ -99,7 +100,7 @@ fn the_html_page_is_complete_self_contained_and_escaped() {
     }
 
     for forbidden in ["<script", "http://", "https://", "src=", "@import", "url("] {
-        assert!(!page.contains(forbidden), "{forbidden} stands in the page");
+        assert!(!page.contains(forbidden), "the page contains {forbidden}");
     }
 
     assert!(page.contains("&lt;script&gt;") && page.contains("crash &lt;the leader&gt;"));
@@ -137,13 +138,13 @@ fn a_written_report_is_read_back_as_the_previous_run() {
     }
 
     // A directory without a report is skipped.
-    std::fs::create_dir(dir.path().join("nothing")).expect("made");
-    let found = read_all(dir.path());
-    assert_eq!((found.len(), &found[0].1), (1, &report(None)));
+    std::fs::create_dir(dir.path().join("nothing")).expect("created");
+    let runs = read_all(dir.path());
+    assert_eq!((runs.len(), &runs[0].1), (1, &report(None)));
 
     let before = previous(dir.path(), "leader-crash", "prod").expect("there is one");
     assert_eq!((before.verdict.as_str(), before.write_gap_ms), ("pass", 900));
-    assert_eq!(previous(dir.path(), "leader-crash", "other"), None, "of another cluster");
+    assert_eq!(previous(dir.path(), "leader-crash", "other"), None, "another cluster has no run");
 
     let mut next = report(None);
     next.previous = Some(before);
@@ -159,11 +160,11 @@ fn the_summary_for_masters_has_a_valid_name_and_the_figures_of_the_report() {
     assert_eq!(report.name(), "20261123-180000-leader-crash-012345");
     assert!(report.name().parse::<saltern_wire::api::drill_reports::ReportName>().is_ok());
 
-    let brief = report.summary_json();
-    assert_eq!(brief["verdict"], "pass");
-    assert_eq!(brief["scenario"], "leader-crash");
-    assert_eq!(brief["write_gap_ms"], 900);
-    assert_eq!(brief["lost"], 0);
+    let summary = report.summary_json();
+    assert_eq!(summary["verdict"], "pass");
+    assert_eq!(summary["scenario"], "leader-crash");
+    assert_eq!(summary["write_gap_ms"], 900);
+    assert_eq!(summary["lost"], 0);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
-/// The maximum number of actions in a scenario. Nobody would read the report of a longer one.
+/// The maximum number of actions in a scenario. The report of a longer one would be unreadable.
 const ACTIONS_MAX: usize = 32;
 
 /// The maximum size of a scenario file, in bytes.
@@ -61,12 +61,14 @@ pub struct Probes {
     pub write_every_ms: u64,
     /// The interval between quorum-confirmed test reads at each master, in milliseconds.
     pub read_every_ms: u64,
-    /// The interval between `test.ping` jobs to all canary minions, in milliseconds.
+    /// The interval between `test.ping` jobs to all minions that receive test jobs, in
+    /// milliseconds.
     pub ping_every_ms: u64,
-    /// The interval between marker jobs, in milliseconds. A canary minion records each marker job
-    /// on its own disk, which reveals jobs that were lost or ran twice.
+    /// The interval between marker jobs, in milliseconds. A marker job records its execution on the
+    /// minion's own disk, which reveals jobs that were lost or ran twice.
     pub mark_every_ms: u64,
-    /// The running time of each marker job, in milliseconds.
+    /// The running time of each marker job (a test job that records its execution on the minion's
+    /// disk), in milliseconds.
     pub mark_runs_ms: u64,
     /// The maximum number of canaries: minions that run the drill's test jobs.
     pub canaries: u32,
@@ -120,7 +122,8 @@ pub struct Objectives {
     /// The number of jobs that may run twice.
     #[serde(default, alias = "doubled")]
     pub duplicated: u64,
-    /// The longest allowed time for which any master still serves a revoked key, in milliseconds.
+    /// The longest allowed time for which a minion still has a session with any master after its
+    /// key was rejected, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_ms: Option<u64>,
 }
@@ -169,7 +172,7 @@ pub enum ActionKind {
     /// Moves minions and the leadership away from a master, and later lets the master take them
     /// again.
     Drain,
-    /// Replaces the state secret.
+    /// Rotates the secret that all masters of the cluster share (the state secret).
     RotateSecret,
     /// Rejects the key of the minion named by `--sacrifice`, and accepts it again at the end.
     Revoke,
@@ -290,8 +293,9 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         .unwrap_or_default();
     let action_line = |index: usize| action_lines.get(index).copied().unwrap_or(1);
     let key_line = |key: &str| {
-        let found = text.lines().position(|line| line.trim_start().starts_with(&format!("{key}:")));
-        found.map_or(1, |line| line as u64 + 1)
+        let index_of_line =
+            text.lines().position(|line| line.trim_start().starts_with(&format!("{key}:")));
+        index_of_line.map_or(1, |line| line as u64 + 1)
     };
 
     check_settings(&scenario).map_err(|(key, cause)| error_at(key_line(key), cause))?;
@@ -328,6 +332,7 @@ fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
         ));
     }
 
+    // Each row is the YAML key, its value, and the inclusive minimum and maximum.
     let probes = &scenario.probes;
     for (key, value, min, max) in [
         ("steady_s", probes.steady_s, 1, 600),
@@ -349,8 +354,8 @@ fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     Ok(())
 }
 
-/// Returns the required keys and the optional keys of an action of `kind`. The key `at_ms` is
-/// always allowed and is not listed.
+/// Returns the required and the optional YAML keys of an action of `kind` in a drill scenario. The
+/// key `at_ms` is always allowed and is not listed.
 fn allowed_keys(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
     match kind {
         ActionKind::Crash | ActionKind::Freeze | ActionKind::Drain => (&["target", "for_ms"], &[]),
@@ -365,7 +370,7 @@ fn allowed_keys(kind: ActionKind) -> (&'static [&'static str], &'static [&'stati
     }
 }
 
-/// Checks that `action` has exactly the keys that apply to its kind, and that their values are
+/// Checks that `action` has exactly the YAML keys that apply to its kind, and that their values are
 /// valid. Fails with a message for the operator.
 fn check_action(action: &Action) -> Result<(), String> {
     let given: Vec<&str> = [

@@ -10,7 +10,7 @@ fn every_shipped_scenario_parses_and_has_its_name_and_objectives() {
         assert_eq!(scenario.id, *name);
         assert!(
             scenario.hypothesis.len() > 40 && !scenario.title.is_empty(),
-            "{name} says what it expects"
+            "{name} needs a title and a hypothesis"
         );
         assert_eq!((scenario.objectives.lost, scenario.objectives.duplicated), (0, 0), "{name}");
     }

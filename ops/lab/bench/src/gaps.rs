@@ -8,8 +8,8 @@ use saltern_lab::probe::{FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// The longest time to wait for minions to move after a fault. A minion that has not moved by then
-/// is counted with this gap.
+/// The longest time to wait for minions to reconnect to another master after theirs has failed. A
+/// minion that has not reconnected by then counts as having been without a master for this long.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The fault that is injected into a master.

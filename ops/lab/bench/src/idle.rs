@@ -11,8 +11,8 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// The pause before measuring starts. Right after start-up, masters probe each other often and
-/// minions open their standby sessions.
+/// The pause before measuring starts. Right after start-up, masters probe each other often, and
+/// minions open spare sessions to other masters for failover.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// The command-line arguments of `ops/bench idle`.
@@ -53,6 +53,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             Figure::new(format!("idle_{number}_{name}"), value, unit).print(arguments.output)
         };
         let used = ThreadCounters::read([master.id()]).since(&before);
+
+        // The clock counts from its creation, just before the idle period.
         let seconds = clock.monotonic().as_secs_f64();
         let cpu_time = Duration::from_nanos(used.values().map(|usage| usage.cpu_ns).sum());
         print("cpu_percent", 100.0 * cpu_time.as_secs_f64() / seconds, "%");

@@ -72,7 +72,8 @@ struct Testbed<'a> {
 pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     let testbed = Testbed::start(arguments).await?;
 
-    // Change the file and read it from every master.
+    // Change the file and read it from every master. The second argument of `print` is the
+    // performance goal, an upper limit in the measurement's unit.
     let at_masters = testbed.median_seconds(|round| {
         let line = testbed.change_and_push("masters", round)?;
         (0..MASTERS).try_for_each(|master| {
@@ -91,6 +92,7 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     );
 
     // Change the file and read it on every minion.
+    // The swarm is a process that runs simulated minions, named `web-N`.
     let swarm = testbed.swarm().await?;
     let url = format!("salt://{CHANGED_FILE}");
     let mut line = String::new();
@@ -125,7 +127,9 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
 pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     let testbed = Testbed::start(arguments).await?;
 
-    // Apply three states on one minion. The first run only warms up.
+    // Apply three states on one minion. The first run only warms up. The second argument of `print`
+    // is the performance goal, an upper limit in the measurement's unit.
+    // `ensure_occurrences` fails unless the output has the text exactly that many times.
     let apply_three_states = |_| {
         ensure_occurrences(&testbed.run("minion-1", &["state.apply", "three"])?, "Succeeded: 3", 1)
     };
@@ -157,6 +161,7 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
         Some(6.0),
     );
 
+    // With `--peers`, time the same three states on stock Salt.
     if arguments.peers {
         testbed.print(
             Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms")
@@ -173,6 +178,8 @@ impl<'a> Testbed<'a> {
     /// took.
     async fn start(arguments: &'a Arguments) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
+
+        // All minions connect from one address, so raise the limit per address.
         let master_extra =
             format!("connections_per_address_max: {}\n", 100 + arguments.minions * 4);
         let plan = FleetPlan {
@@ -253,8 +260,8 @@ impl<'a> Testbed<'a> {
         Ok(percentile(times, 50))
     }
 
-    /// Returns the time in milliseconds that stock Salt takes to apply the same three states, from
-    /// a tree that contains nothing else.
+    /// Returns the time in milliseconds that stock Salt takes to apply the benchmark's three states
+    /// (a package, a templated file and a guarded command), from a tree that contains nothing else.
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three_states("stock/tree")?;
         let output =
@@ -270,8 +277,8 @@ impl<'a> Testbed<'a> {
         Swarm::attach(&self.cluster, self.path("swarm"), self.arguments.minions, "").await
     }
 
-    /// Writes a line that is unique to `label` and `round` into the changed file, pushes the tree,
-    /// and returns the line.
+    /// Writes a line that is unique to `label` and `round` into [`CHANGED_FILE`], pushes the file
+    /// tree to the masters, and returns the line.
     fn change_and_push(&self, label: &str, round: usize) -> anyhow::Result<String> {
         let line = format!("changed for {label} in round {round}");
         self.write(&format!("salt/{CHANGED_FILE}"), &line)?;
@@ -315,7 +322,8 @@ impl<'a> Testbed<'a> {
         Ok(percentile(times, 50))
     }
 
-    /// Prints `figure`, compared with the upper limit `at_most` if there is one.
+    /// Prints the measurement `figure`. If `at_most` is set, also prints whether the value met this
+    /// upper limit.
     fn print(&self, figure: Figure, at_most: Option<f64>) {
         let aim = at_most.map(|limit| Goal::new(LimitKind::AtMost, limit, figure.value));
         Figure { aim, ..figure }.print(self.arguments.output);

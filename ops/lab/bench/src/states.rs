@@ -70,6 +70,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let temporary = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let dir = temporary.path();
     let roots = write_tree_and_configs(dir)?;
+
+    // Prints one measurement. `aim` is its performance goal: an upper or lower limit on the value.
     let print = |name: &str, value, unit, aim: Option<(LimitKind, f64)>| {
         let aim = aim.map(|(side, limit)| Goal::new(side, limit, value));
         Figure { aim, ..Figure::new(name, value, unit) }.print(arguments.output);
@@ -132,6 +134,9 @@ fn write_tree_and_configs(dir: &Path) -> anyhow::Result<String> {
         .context("dpkg-query")?;
 
     let packages = String::from_utf8(packages.stdout)?;
+
+    // Generate a file, a package and a command state per package, repeating the packages without
+    // end. Only the first `STATES` are written.
     let states = packages
         .lines()
         .filter_map(|line| line.strip_prefix("ii "))

@@ -234,6 +234,8 @@ impl Cluster {
         let poll = async {
             loop {
                 let process = self.fleet.masters[number].process.as_mut();
+
+                // The outer `None` means never started. The inner `None` means still running.
                 match process.map(|process| process.exit_message()) {
                     None => {
                         return Err(BringUpError::ProcessExited(format!("{name} is not started")));

@@ -39,7 +39,7 @@ pub struct Tally {
     pub doubled: Vec<(usize, String)>,
     /// The number of jobs that still wait for a minion.
     pub open: usize,
-    /// The recorded returns of each job.
+    /// The master's record of each job, with its returns.
     pub views: Vec<JobView>,
 }
 

@@ -38,7 +38,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The region of all masters if the fleet's plan lists no regions.
 pub const DEFAULT_REGION: &str = "local";
 
-/// The number of fleets that this process has created. It gives each fleet its own addresses.
+/// The number of local test clusters that this process has created. It gives each cluster its own
+/// loopback addresses.
 static FLEETS_CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// The placeholder, in the values of a fleet plan's `environment`, for the directory of the master
@@ -191,8 +192,9 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Picks addresses and ports, writes the masters' configuration, and starts the relay if the
-    /// plan needs one. No master or minion is started.
+    /// Picks addresses and ports for a local test cluster and writes the masters' configuration.
+    /// Starts the relay, a proxy that simulates distances between masters, if the plan needs one.
+    /// No master or minion is started.
     ///
     /// Fails if a binary is missing, no ports are free, or a file cannot be written.
     pub fn lay_out(plan: FleetPlan) -> Result<Self, FleetError> {
@@ -240,26 +242,27 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Starts a relay in front of every master's mesh port, to delay the traffic between regions.
-    /// Returns `None` if the plan sets no distances.
+    /// Starts a relay in front of the port on which each master accepts other masters, to delay the
+    /// traffic between regions. Returns `None` if the plan sets no latencies between regions.
     fn start_relay(&self) -> Result<Option<Relay>, FleetError> {
         let Some(distances) = self.plan.distances.clone() else { return Ok(None) };
-        let sites = self.masters.iter().map(|master| RelayEndpoint {
+        let endpoints = self.masters.iter().map(|master| RelayEndpoint {
             region: master.region.clone(),
             source: master.address.into(),
             listen_address: (master.address, self.ports.mesh).into(),
             relay_address: (ports::relay_address_of(master.address), self.ports.mesh).into(),
         });
-        Ok(Some(Relay::start(sites.collect(), distances, Jitter::default())?))
+        Ok(Some(Relay::start(endpoints.collect(), distances, Jitter::default())?))
     }
 
     /// Creates each master's directory and writes its configuration file.
     fn write_master_configs(&self) -> Result<(), FleetError> {
-        // Pin the `lan` timing profile for masters on loopback. Otherwise a busy machine can make
-        // them seem far apart, and they restart to change their profile.
-        let are_near =
+        // Pin the `lan` timing profile (the set of Raft timeouts for nearby masters) for masters on
+        // loopback. Otherwise a busy machine can make them seem far apart, and they restart to
+        // change their profile.
+        let is_local =
             self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
-        let profile = if are_near && !self.plan.master_extra.contains("profile:") {
+        let profile = if is_local && !self.plan.master_extra.contains("profile:") {
             "profile: lan\n"
         } else {
             ""
@@ -290,6 +293,7 @@ impl Fleet {
                 master.socket().display(),
                 master.region,
                 master.name,
+                // With a relay, which simulates distances, other masters must connect through it.
                 if self.relay.is_some() {
                     ports::relay_address_of(master.address)
                 } else {

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, TcpListener};
 /// numbers, because each has its own address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
-    /// The port of the fan-out (the ZeroMQ PUB socket).
+    /// The port on which the master publishes jobs to minions (the ZeroMQ PUB socket).
     pub publish: u16,
     /// The port for minion sessions.
     pub session: u16,
@@ -52,8 +52,8 @@ impl Ports {
 
 /// Returns the two middle octets of a local cluster's loopback addresses.
 ///
-/// They are derived from the process id and from the cluster's number within the process, so that
-/// clusters that run at the same time get different addresses.
+/// They are derived from the process id `process` and from `fleet`, the cluster's number within
+/// that process, so that clusters that run at the same time get different addresses.
 pub fn network_of(process: u32, fleet: u32) -> [u8; 2] {
     // The large prime stride keeps this process's next cluster apart from the clusters of processes
     // with neighbouring ids.

@@ -82,7 +82,7 @@ impl Process {
         let log = dir.join("log");
         let start = || {
             let out = File::options().create(true).append(true).open(&log)?;
-            let log_from = out.metadata()?.len();
+            let log_offset = out.metadata()?.len();
             let err = out.try_clone()?;
             let mut command = Command::new(program);
             command
@@ -94,15 +94,15 @@ impl Process {
             // Have the minion pass both variables on to its jobs.
             command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{DIR_VARIABLE}"));
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
-            Ok((child, log_from))
+            Ok((child, log_offset))
         };
 
-        let (child, log_from) = start().map_err(|source| ProcessError::Start {
+        let (child, log_offset) = start().map_err(|source| ProcessError::Start {
             name: name.into(),
             program: program.into(),
             source,
         })?;
-        Ok(Self { name: name.into(), child, log, log_offset: log_from })
+        Ok(Self { name: name.into(), child, log, log_offset })
     }
 
     /// Returns the process id.
@@ -249,8 +249,8 @@ fn tail(path: &Path) -> String {
     String::from_utf8_lossy(&bytes[start..]).into_owned()
 }
 
-/// Kills every process that belongs to the master or minion in `dir`: the process itself, its jobs
-/// and their supervisors. Returns the number of killed processes.
+/// Kills every process that belongs to the master or minion in `dir`: the process itself, its jobs,
+/// and the helper processes that supervise those jobs. Returns the number of killed processes.
 pub fn kill_all_of(dir: &Path) -> usize {
     let Ok(processes) = procfs::process::all_processes() else { return 0 };
 

@@ -17,18 +17,18 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// The timeout for one command to the swarm. It allows for restarting thousands of minions on a
-/// busy machine.
+/// The timeout for one command to `saltern-swarm`, the program that simulates many minions. It
+/// allows for restarting thousands of minions on a busy machine.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The pause between two polls of the swarm's statistics. Each poll makes every worker process
 /// count its minions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The time that the swarm has to exit after SIGTERM, before it is killed.
+/// The time that the `saltern-swarm` process has to exit after SIGTERM, before it is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The number of bytes from the end of the swarm's log that an error message includes.
+/// The number of bytes from the end of the log of `saltern-swarm` that an error message includes.
 const LOG_TAIL_BYTES: usize = 2_000;
 
 /// An error in running or controlling the swarm of simulated minions.
@@ -92,15 +92,15 @@ pub struct Swarm {
 }
 
 impl Swarm {
-    /// Starts the swarm's process, without waiting for its minions to connect.
-    ///
-    /// Fails if its files cannot be written or the process cannot be spawned.
+    /// Starts the swarm, a process that runs many simulated minions, without waiting for them to
+    /// connect.
     pub fn start(plan: &SwarmPlan) -> Result<Self, SwarmError> {
         std::fs::create_dir_all(&plan.dir)?;
         let config = plan.dir.join("minion.yaml");
         std::fs::write(&config, &plan.extra)?;
         let log = File::options().create(true).append(true).open(plan.dir.join("log"))?;
 
+        // Have the swarm report every minion's status changes, and its statistics every 60 seconds.
         let mut command = Command::new(&plan.program);
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
 
@@ -135,12 +135,13 @@ impl Swarm {
         // Sort the swarm's JSON output lines into events and replies, in the background.
         let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
         let (event_sender, events) = mpsc::unbounded_channel();
-        let (reply_sender, answers) = mpsc::unbounded_channel();
+        let (reply_sender, replies) = mpsc::unbounded_channel();
         let reader = tokio::spawn(async move {
             let mut lines = BufReader::new(stdout).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 // Ignore send errors: the handle may already have been dropped.
                 match serde_json::from_str(&line) {
+                    // Ignore the periodic statistics, which are no reply to a command.
                     Ok(SwarmLine::Figures(_)) => {}
                     Ok(SwarmLine::Event(event)) => drop(event_sender.send(event)),
                     Ok(SwarmLine::Done(done)) => drop(reply_sender.send(Ok(done))),
@@ -150,7 +151,7 @@ impl Swarm {
             }
         });
 
-        Ok(Self { child, stdin, dir: plan.dir.clone(), events, replies: answers, reader })
+        Ok(Self { child, stdin, dir: plan.dir.clone(), events, replies, reader })
     }
 
     /// Starts `count` simulated minions in one worker process, accepts their keys in `cluster`, and
@@ -181,7 +182,7 @@ impl Swarm {
         })?;
 
         swarm
-            .wait("every key to be pending", COMMAND_TIMEOUT, |figures| figures.pending == count)
+            .wait("every key to be pending", COMMAND_TIMEOUT, |stats| stats.pending == count)
             .await?;
         let accepted = cluster.accept_all(0).await?;
         anyhow::ensure!(
@@ -190,22 +191,20 @@ impl Swarm {
             accepted.changed.len()
         );
 
-        swarm
-            .wait("every minion to work", COMMAND_TIMEOUT, |figures| figures.ready == count)
-            .await?;
+        swarm.wait("every minion to work", COMMAND_TIMEOUT, |stats| stats.ready == count).await?;
         Ok(swarm)
     }
 
     /// Sends one command, such as `start` or `stop all`, to the swarm and waits for its reply.
     ///
     /// Fails if the swarm rejects the command, has exited, or does not reply in time.
-    pub async fn send_command(&mut self, order: &str) -> Result<SwarmCommandResult, SwarmError> {
+    pub async fn send_command(&mut self, command: &str) -> Result<SwarmCommandResult, SwarmError> {
         let stdin = self.stdin.as_mut().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
-        stdin.write_all(format!("{order}\n").as_bytes()).await?;
+        stdin.write_all(format!("{command}\n").as_bytes()).await?;
         stdin.flush().await?;
 
         let command_error =
-            |cause: &str| SwarmError::CommandFailed { order: order.into(), cause: cause.into() };
+            |cause: &str| SwarmError::CommandFailed { order: command.into(), cause: cause.into() };
         match tokio::time::timeout(COMMAND_TIMEOUT, self.replies.recv()).await {
             Ok(Some(Ok(done))) => Ok(done),
             Ok(Some(Err(cause))) => Err(command_error(&cause)),
@@ -255,7 +254,8 @@ impl Swarm {
         }
     }
 
-    /// Returns the events that the swarm has reported since the previous call.
+    /// Returns the status changes of simulated minions, such as attaching to a master, that were
+    /// reported since the previous call.
     pub fn take_events(&mut self) -> Vec<SwarmEvent> {
         let mut events = Vec::new();
         while let Ok(event) = self.events.try_recv() {

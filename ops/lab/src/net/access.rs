@@ -9,7 +9,8 @@ use rand_chacha::ChaCha8Rng;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-/// The properties of an access link. They are the same in both directions.
+/// The properties of an access link: the simulated connection, such as a modem line, between one
+/// host and the rest of the network. They are the same in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AccessLink {
     /// The link's rate, including IP headers.
@@ -28,7 +29,7 @@ impl AccessLink {
     }
 }
 
-/// One direction of an access link.
+/// One direction of a host's simulated rate-limited link, with its own queue.
 #[derive(Debug)]
 pub(super) struct Direction {
     link: AccessLink,

@@ -23,6 +23,7 @@ const BRIDGE_NAMESPACE: &str = "wires";
 /// Creates the bridge, connects every host to it with a veth pair, and installs the empty nftables
 /// rules. A host without a namespace is the test process itself.
 pub(super) fn create(hosts: &[Host]) -> Result<(), NetError> {
+    // Create the bridge in its own namespace. Without spanning tree, its ports forward at once.
     let mut script = format!(
         "set -e\n\
          ip netns add {BRIDGE_NAMESPACE}\n\

@@ -144,17 +144,22 @@ impl PartitionShape {
         others: &[usize],
         rng: &mut ChaCha8Rng,
     ) -> Grudge {
-        let mut order = masters.to_vec();
-        order.shuffle(rng);
+        let mut shuffled = masters.to_vec();
+        shuffled.shuffle(rng);
 
-        let minority = (order.len() - 1) / 2;
+        let minority = (shuffled.len() - 1) / 2;
         let masters_except =
             |one: usize| masters.iter().copied().filter(|other| *other != one).collect::<Vec<_>>();
         let with_others = |hosts: &[usize]| hosts.iter().chain(others).copied().collect::<Vec<_>>();
         match self {
-            Self::Halves => Grudge::apart(&order[..minority], &with_others(&order[minority..])),
+            // A minority and a majority that cannot reach each other.
+            Self::Halves => {
+                Grudge::apart(&shuffled[..minority], &with_others(&shuffled[minority..]))
+            }
+
+            // One master receives nothing, but can still send.
             Self::OneWay => {
-                let deaf = order[rng.random_range(0..order.len())];
+                let deaf = shuffled[rng.random_range(0..shuffled.len())];
                 Grudge {
                     cut: with_others(&masters_except(deaf))
                         .into_iter()
@@ -165,9 +170,9 @@ impl PartitionShape {
             }
 
             // The master at index `minority` is in neither half, so it reaches both.
-            Self::Bridge => Grudge::apart(&order[..minority], &order[minority + 1..]),
+            Self::Bridge => Grudge::apart(&shuffled[..minority], &shuffled[minority + 1..]),
             Self::Ring => {
-                let count = order.len();
+                let count = shuffled.len();
                 let mut grudge = Grudge::default();
 
                 // Each master reaches just enough neighbours on either side to make a majority. Cut
@@ -175,11 +180,13 @@ impl PartitionShape {
                 let reach = (count / 2).div_ceil(2);
                 for one in 0..count {
                     for step in reach + 1..count - reach {
-                        grudge.cut.insert((order[one], order[(one + step) % count]));
+                        grudge.cut.insert((shuffled[one], shuffled[(one + step) % count]));
                     }
                 }
                 grudge
             }
+
+            // Every link between masters loses some packets.
             Self::Flaky => {
                 let all =
                     masters.iter().flat_map(|one| masters.iter().map(move |other| (*one, *other)));
@@ -188,6 +195,9 @@ impl PartitionShape {
                     ..Grudge::default()
                 }
             }
+
+            // The leader is isolated. With `Refused`, the other masters' connections are reset
+            // instead of dropped.
             Self::Alone => Grudge::apart(&[leader], &with_others(&masters_except(leader))),
             Self::Refused => Grudge {
                 refused: Grudge::apart(&[leader], &masters_except(leader)).cut,
@@ -234,7 +244,7 @@ mod tests {
 
     #[test]
     fn each_shape_may_cut_the_expected_number_of_masters_off_from_the_leader() {
-        for (shape, doubtful) in [
+        for (shape, expected_count) in [
             (PartitionShape::Halves, 2),
             (PartitionShape::OneWay, 1),
             (PartitionShape::Bridge, 4),
@@ -242,7 +252,11 @@ mod tests {
             (PartitionShape::Flaky, 0),
         ] {
             let all: Vec<usize> = (0..5).collect();
-            assert_eq!(grudge(shape, 5).possibly_without_leader(&all).len(), doubtful, "{shape:?}");
+            assert_eq!(
+                grudge(shape, 5).possibly_without_leader(&all).len(),
+                expected_count,
+                "{shape:?}"
+            );
         }
     }
 

@@ -109,7 +109,7 @@ impl Impairments {
             rng.random_range(0..10_000) < of_ten_thousand
         };
 
-        // Drop the packet if the partition blocks it, or at random.
+        // Drop the packet if the current partition (`grudge`) blocks it, or at random.
         let cut = self.grudge.cut.contains(&pair) || self.grudge.refused.contains(&pair);
         if cut || self.grudge.lossy.contains(&pair) && chance(&mut self.rng, LOSS_PERCENT * 100) {
             self.counts.dropped += 1;
@@ -124,7 +124,8 @@ impl Impairments {
         self.counts.carried += 1;
         self.counts.duplicated += u64::from(copies == 2);
 
-        // Delay each copy independently.
+        // Delay each copy independently. A detour triples the delay, so later packets can overtake
+        // it.
         let mut arrivals = Vec::with_capacity(copies);
         for _ in 0..copies {
             let jitter = self.conditions.jitter.mul_f64(self.rng.random::<f64>());

@@ -90,8 +90,9 @@ enum Link {
     Switch(switch::Switch),
 }
 
-/// A virtual network of masters, minions, a swarm and the test process, which can be partitioned.
-/// Hosts are identified by their index, in that order.
+/// A virtual network that can be partitioned. Its hosts are the masters, the minions, one host for
+/// a swarm (many simulated minions in a few processes), and the test process. Hosts are identified
+/// by their index, in that order.
 pub struct Net {
     hosts: Vec<Host>,
     link: Link,
@@ -100,8 +101,9 @@ pub struct Net {
 }
 
 impl Net {
-    /// Creates and links the network namespaces of `masters` masters, `minions` minions and a
-    /// swarm. `seed` determines the random impairments of a switch.
+    /// Creates and links the network namespaces of `masters` masters, `minions` minions, and one
+    /// host for simulated minions (`swarm`). `seed` determines which packets a [`LinkKind::Switch`]
+    /// delays, loses or duplicates.
     ///
     /// This process must already run in its own namespaces (see [`crate::namespaces`]).
     ///
@@ -112,6 +114,8 @@ impl Net {
         link_kind: LinkKind,
         seed: u64,
     ) -> Result<Self, NetError> {
+        // `last` is the last byte of the host's address. The host without a namespace is this
+        // process.
         let named =
             |name: String, last: usize| Host { namespace: Some(name), address: address(last) };
         let mut hosts: Vec<Host> =
@@ -152,8 +156,8 @@ impl Net {
         self.hosts[..self.masters].iter().map(|host| host.address).collect()
     }
 
-    /// Returns the indexes of all hosts that are not masters: the minions, the swarm and the test
-    /// process.
+    /// Returns the indexes of all hosts that are not masters: the minions, the host for simulated
+    /// minions, and the test process.
     pub fn others(&self) -> Vec<usize> {
         (self.masters..self.hosts.len()).collect()
     }
@@ -169,7 +173,8 @@ impl Net {
         address(OWN_HOST)
     }
 
-    /// Puts the host with index `host` behind `link`, replacing any earlier access link.
+    /// Puts the host with index `host` behind `link`, a simulated connection with limited rate,
+    /// delay and loss that all of the host's traffic crosses. Replaces any earlier such link.
     ///
     /// Fails if the hosts are linked by a bridge, which cannot delay packets.
     pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {

@@ -54,8 +54,8 @@ struct SwitchState {
     seed: u64,
 }
 
-/// Returns the time at which a packet that enters an access link at `now` leaves it, or `None` if
-/// the link drops it. Without an access link, returns `now`.
+/// Returns the time at which a packet that enters `direction` of a host's rate-limited link at
+/// `now` leaves it, or `None` if the link drops it. Returns `now` if the host has no such link.
 fn pass(direction: Option<&mut Direction>, packet: &[u8], now: Duration) -> Option<Duration> {
     direction.map_or(Some(now), |direction| direction.pass(packet.len(), now))
 }
@@ -149,6 +149,9 @@ impl Switch {
             let move_command = name
                 .map(|name| format!("ip link set {device_name} netns {name}\n"))
                 .unwrap_or_default();
+
+            // Name the device `tun0`, give it the host's address, and route the test network
+            // through it.
             let script = format!(
                 "set -e\n\
                  {move_command}ip {namespace_option} link set {device_name} name tun0\n\
@@ -170,7 +173,7 @@ impl Switch {
         });
 
         let addresses = hosts.iter().map(|host| host.address).collect();
-        let shared = Arc::new(SwitchCore {
+        let core = Arc::new(SwitchCore {
             state,
             sent: Notify::new(),
             clock: SystemClock::new(),
@@ -179,19 +182,19 @@ impl Switch {
         let stop = CancellationToken::new();
 
         // Forward packets on a dedicated thread until the switch is dropped.
-        let thread_shared = Arc::clone(&shared);
+        let thread_core = Arc::clone(&core);
         let stopped = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("switch".into()).spawn(move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = forward_packets(thread_shared, devices) => {}
+                    () = forward_packets(thread_core, devices) => {}
                     () = stopped.cancelled() => {}
                 }
             });
         })?;
 
-        Ok(Self { shared, stop, thread: Some(thread) })
+        Ok(Self { shared: core, stop, thread: Some(thread) })
     }
 
     pub(super) fn apply(&self, grudge: &Grudge) {
@@ -229,12 +232,12 @@ impl Drop for Switch {
 
 /// Forwards packets between the hosts' TUN `devices`, each at its arrival time, until this future
 /// is dropped.
-async fn forward_packets(shared: Arc<SwitchCore>, devices: Vec<File>) {
+async fn forward_packets(core: Arc<SwitchCore>, devices: Vec<File>) {
     let mut readers = tokio::task::JoinSet::new();
     for (from, device) in devices.iter().enumerate() {
         // A TUN device can be polled like a pipe. Each read returns one whole packet.
         match device.try_clone().and_then(Receiver::from_file_unchecked) {
-            Ok(reader) => drop(readers.spawn(read_packets(Arc::clone(&shared), from, reader))),
+            Ok(reader) => drop(readers.spawn(read_packets(Arc::clone(&core), from, reader))),
             Err(error) => {
                 tracing::error!(%error, "a device of the switch cannot be waited for");
                 return;
@@ -243,14 +246,14 @@ async fn forward_packets(shared: Arc<SwitchCore>, devices: Vec<File>) {
     }
 
     loop {
-        let (due, wait) = shared.take_due();
+        let (due, wait) = core.take_due();
         for (to, packet) in due {
             // If the host cannot take the packet, it is lost, as with a full queue.
             let _ = (&devices[to]).write(&packet);
         }
 
         tokio::select! {
-            () = shared.sent.notified() => {}
+            () = core.sent.notified() => {}
             () = tokio::time::sleep(wait.unwrap_or(Duration::from_secs(1))) => {}
         }
     }
@@ -258,13 +261,13 @@ async fn forward_packets(shared: Arc<SwitchCore>, devices: Vec<File>) {
 
 /// Reads the packets that the host `from` sends through its TUN device, and queues them in the
 /// switch.
-async fn read_packets(shared: Arc<SwitchCore>, from: usize, device: Receiver) {
+async fn read_packets(core: Arc<SwitchCore>, from: usize, device: Receiver) {
     let mut packet = [0; PACKET_BYTES_MAX];
     while device.readable().await.is_ok() {
         // Each read returns only one packet, so drain the device before waiting again.
         loop {
             match device.try_read(&mut packet) {
-                Ok(count) => shared.enqueue(from, &packet[..count]),
+                Ok(count) => core.enqueue(from, &packet[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
                     tracing::debug!(from, %error, "a device of the switch cannot be read");

@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(
             line.arrival_time(ms(12), ms(5)),
             ms(61),
-            "the way became shorter, the order stays"
+            "a shorter delay does not reorder chunks"
         );
         assert_eq!(line.arrival_time(ms(80), ms(5)), ms(85));
     }

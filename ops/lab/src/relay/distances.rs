@@ -1,4 +1,4 @@
-//! The simulated round-trip times between regions, which this module calls places.
+//! The simulated round-trip times between regions. Error messages call a region a place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,23 +43,28 @@ impl Distances {
         Self { default_round_trip: round_trip, ..Self::default() }
     }
 
-    /// Builds distances from one round-trip time per pair of the regions in `places`. For regions
-    /// a, b and c, the order of the times is a-b, a-c, b-c.
+    /// Builds distances from one round-trip time per pair of `regions`. For regions a, b and c, the
+    /// order of the times is a-b, a-c, b-c.
     ///
     /// Fails if a region is listed twice or the number of times is wrong.
-    pub fn between(places: &[String], round_trips: &[Duration]) -> Result<Self, DistancesError> {
+    pub fn between(regions: &[String], round_trips: &[Duration]) -> Result<Self, DistancesError> {
         let mut seen = BTreeSet::new();
-        if let Some(twice) = places.iter().find(|place| !seen.insert(*place)) {
+        if let Some(twice) = regions.iter().find(|region| !seen.insert(*region)) {
             return Err(DistancesError::Twice(twice.clone()));
         }
 
-        let pairs: Vec<(&String, &String)> = pairs_of(places);
+        let pairs: Vec<(&String, &String)> = pairs_of(regions);
         if pairs.len() != round_trips.len() {
             let pairs: Vec<String> =
                 pairs.into_iter().map(|(one, other)| format!("{one}-{other}")).collect();
-            let places = places.len();
+            let regions = regions.len();
             let given = round_trips.len();
-            return Err(DistancesError::Count { places, wanted: pairs.len(), given, pairs });
+            return Err(DistancesError::Count {
+                places: regions,
+                wanted: pairs.len(),
+                given,
+                pairs,
+            });
         }
 
         let mut distances = Self::default();
@@ -100,10 +105,10 @@ impl Distances {
     }
 }
 
-/// Returns every pair of the regions in `places`, in the order a-b, a-c, b-c.
-fn pairs_of(places: &[String]) -> Vec<(&String, &String)> {
-    let rest = |index: usize| places.iter().skip(index + 1);
-    places
+/// Returns every pair of `regions`, in the order a-b, a-c, b-c.
+fn pairs_of(regions: &[String]) -> Vec<(&String, &String)> {
+    let rest = |index: usize| regions.iter().skip(index + 1);
+    regions
         .iter()
         .enumerate()
         .flat_map(|(index, one)| rest(index).map(move |other| (one, other)))

@@ -24,7 +24,8 @@ const CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// 300,000 small messages per second.
 const IN_FLIGHT_CHUNKS_MAX: usize = 16 * 1024;
 
-/// The regions at the two ends of a relayed connection, with access to their current distance.
+/// The regions at the two ends of a relayed connection, with access to the current round-trip time
+/// between them.
 #[derive(Debug, Clone)]
 pub struct Link {
     pub from_region: String,
@@ -90,19 +91,19 @@ pub async fn relay(
     let dialled = TcpStream::connect(destination).await;
     link.wait_until_open().await;
     link.sleep_until(accepted + link.one_way() * 2).await;
-    let Ok(other) = dialled else { return };
-    if stream.set_nodelay(true).and_then(|()| other.set_nodelay(true)).is_err() {
+    let Ok(server_stream) = dialled else { return };
+    if stream.set_nodelay(true).and_then(|()| server_stream.set_nodelay(true)).is_err() {
         return;
     }
 
     // Relay both directions until both have ended, or until either breaks.
-    let (near_read, near_write) = stream.into_split();
-    let (far_read, far_write) = other.into_split();
+    let (client_read, client_write) = stream.into_split();
+    let (server_read, server_write) = server_stream.into_split();
     let broken = CancellationToken::new();
     let both = async {
         tokio::join!(
-            relay_direction(near_read, far_write, link.clone(), forward_line, broken.clone()),
-            relay_direction(far_read, near_write, link.clone(), backward_line, broken.clone()),
+            relay_direction(client_read, server_write, link.clone(), forward_line, broken.clone()),
+            relay_direction(server_read, client_write, link.clone(), backward_line, broken.clone()),
         );
     };
 

@@ -96,31 +96,32 @@ struct Counters {
 }
 
 impl Relay {
-    /// Listens on the relay address of every endpoint in `sites`, and starts relaying on a new
-    /// thread.
+    /// Listens on the relay address of each of the `endpoints`, and starts relaying on a new
+    /// thread. Data is delayed by half the round-trip time in `distances`, plus a random `jitter`.
     ///
     /// Fails if two endpoints share a source address, an address cannot be bound, or the thread
     /// cannot be started.
     pub fn start(
-        sites: Vec<RelayEndpoint>,
+        endpoints: Vec<RelayEndpoint>,
         distances: Distances,
         jitter: Jitter,
     ) -> Result<Self, RelayError> {
         // The source address of a connection must identify its region.
         let mut regions_by_source = BTreeMap::new();
-        for site in &sites {
-            if regions_by_source.insert(site.source, site.region.clone()).is_some() {
-                return Err(RelayError::SameSource(site.source));
+        for endpoint in &endpoints {
+            if regions_by_source.insert(endpoint.source, endpoint.region.clone()).is_some() {
+                return Err(RelayError::SameSource(endpoint.source));
             }
         }
 
         // Bind here rather than on the relay's thread, so that the caller sees any error.
         let mut listeners = Vec::new();
-        for site in sites {
-            let listen_error = |source| RelayError::Listen { address: site.relay_address, source };
-            let listener = TcpListener::bind(site.relay_address).map_err(listen_error)?;
+        for endpoint in endpoints {
+            let listen_error =
+                |source| RelayError::Listen { address: endpoint.relay_address, source };
+            let listener = TcpListener::bind(endpoint.relay_address).map_err(listen_error)?;
             listener.set_nonblocking(true).map_err(listen_error)?;
-            listeners.push((site, listener));
+            listeners.push((endpoint, listener));
         }
 
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -130,7 +131,7 @@ impl Relay {
         let (distances, distances_receiver) = watch::channel(distances);
         let counters = Arc::new(Counters::default());
         let stop = CancellationToken::new();
-        let shared = Arc::new(RelayContext {
+        let context = Arc::new(RelayContext {
             regions_by_source,
             distances: distances_receiver,
             jitter,
@@ -138,7 +139,7 @@ impl Relay {
         });
 
         let thread_stop = stop.clone();
-        let work = move || runtime.block_on(relay_all(listeners, shared, thread_stop));
+        let work = move || runtime.block_on(relay_all(listeners, context, thread_stop));
         let thread = std::thread::Builder::new()
             .name("saltern-relay".into())
             .spawn(work)
@@ -146,7 +147,8 @@ impl Relay {
         Ok(Self { distances, counters, stop, thread: Some(thread) })
     }
 
-    /// Changes the distances between regions. The change applies to data that is sent from now on.
+    /// Lets `change` modify the round-trip times and cuts between regions. The change applies to
+    /// data that is sent from now on.
     pub fn change(&self, change: impl FnOnce(&mut Distances)) {
         self.distances.send_modify(change);
     }
@@ -190,20 +192,25 @@ struct RelayContext {
 /// connections then end when the runtime is dropped.
 async fn relay_all(
     listeners: Vec<(RelayEndpoint, TcpListener)>,
-    shared: Arc<RelayContext>,
+    context: Arc<RelayContext>,
     stop: CancellationToken,
 ) {
     let tasks = TaskTracker::new();
     let clock = SystemClock::new();
-    for (site, listener) in listeners {
+    for (endpoint, listener) in listeners {
         match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => {
-                let accepting =
-                    accept_all(site, listener, Arc::clone(&shared), clock.clone(), tasks.clone());
+                let accepting = accept_all(
+                    endpoint,
+                    listener,
+                    Arc::clone(&context),
+                    clock.clone(),
+                    tasks.clone(),
+                );
                 tasks.spawn(run_until_cancelled(stop.clone(), accepting));
             }
             Err(error) => {
-                eprintln!("the relay lost its listener for {}: {error}", site.relay_address)
+                eprintln!("the relay lost its listener for {}: {error}", endpoint.relay_address)
             }
         }
     }
@@ -218,12 +225,12 @@ async fn run_until_cancelled(stop: CancellationToken, work: impl Future<Output =
     }
 }
 
-/// Accepts connections to the endpoint `site` forever, and spawns a relay task for each one that
-/// comes from a known source address.
+/// Accepts connections to `endpoint` forever, and spawns a relay task for each one that comes from
+/// a known source address.
 async fn accept_all(
-    site: RelayEndpoint,
+    endpoint: RelayEndpoint,
     listener: tokio::net::TcpListener,
-    shared: Arc<RelayContext>,
+    context: Arc<RelayContext>,
     clock: SystemClock,
     tasks: TaskTracker,
 ) {
@@ -235,30 +242,32 @@ async fn accept_all(
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             continue;
         };
-        let Some(source_region) = shared.regions_by_source.get(&from.ip()) else {
-            shared.counters.unknown_sources.fetch_add(1, Ordering::Relaxed);
+        let Some(source_region) = context.regions_by_source.get(&from.ip()) else {
+            context.counters.unknown_sources.fetch_add(1, Ordering::Relaxed);
             continue;
         };
 
-        shared.counters.connections.fetch_add(1, Ordering::Relaxed);
+        context.counters.connections.fetch_add(1, Ordering::Relaxed);
         number += 1;
 
         let link = Link {
             from_region: source_region.clone(),
-            to_region: site.region.clone(),
-            distances: shared.distances.clone(),
+            to_region: endpoint.region.clone(),
+            distances: context.distances.clone(),
             clock: clock.clone(),
-            counters: Arc::clone(&shared.counters),
+            counters: Arc::clone(&context.counters),
         };
 
         // Use a different seed for each direction, connection and endpoint, so that their jitter is
         // independent.
         let seed = |direction: u64| {
-            shared.jitter.seeded(u64::from(site.relay_address.port()) ^ (number << 17) ^ direction)
+            context
+                .jitter
+                .seeded(u64::from(endpoint.relay_address.port()) ^ (number << 17) ^ direction)
         };
         tasks.spawn(link::relay(
             stream,
-            site.listen_address,
+            endpoint.listen_address,
             link,
             DelayLine::new(seed(0)),
             DelayLine::new(seed(1)),

@@ -14,7 +14,8 @@ fn host(test: u8, number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 90 + test, low, number))
 }
 
-/// Starts a relay between two endpoints in the regions `eu` and `us`.
+/// Starts a relay between two endpoints in the regions `eu` and `us`. `test` is a number that is
+/// unique to the calling test and selects its loopback addresses.
 ///
 /// Returns the relay, the listener of `us`, the relay's address for `us`, and the source address
 /// from which `eu` connects.
@@ -24,28 +25,23 @@ async fn start_relay(
     jitter: Jitter,
 ) -> (Relay, TcpListener, SocketAddr, IpAddr) {
     let listener = TcpListener::bind((host(test, 2), 0)).await.expect("a free port");
-    let listens = listener.local_addr().expect("bound");
+    let listen_address = listener.local_addr().expect("bound");
     let free = |number| {
         let probe = std::net::TcpListener::bind((host(test, number), 0)).expect("a free port");
         probe.local_addr().expect("bound")
     };
-    let relayed = free(102);
-    let sites = vec![
+    let relay_address = free(102);
+    let endpoints = vec![
         RelayEndpoint {
             region: "eu".into(),
             source: host(test, 1),
             listen_address: free(1),
             relay_address: free(101),
         },
-        RelayEndpoint {
-            region: "us".into(),
-            source: host(test, 2),
-            listen_address: listens,
-            relay_address: relayed,
-        },
+        RelayEndpoint { region: "us".into(), source: host(test, 2), listen_address, relay_address },
     ];
-    let relay = Relay::start(sites, distances, jitter).expect("it starts");
-    (relay, listener, relayed, host(test, 1))
+    let relay = Relay::start(endpoints, distances, jitter).expect("it starts");
+    (relay, listener, relay_address, host(test, 1))
 }
 
 async fn dial(from: IpAddr, to: SocketAddr) -> TcpStream {
@@ -71,16 +67,18 @@ fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
+/// The relay is a TCP proxy that simulates the distance between regions. Checks that it delays both
+/// the handshake and the data by the round-trip time of 80 ms, and follows a change of it.
 #[tokio::test]
 async fn a_round_trip_takes_at_least_the_configured_time() {
-    let (relay, listener, relayed, from) =
+    let (relay, listener, relay_address, from) =
         start_relay(1, Distances::equal(ms(80)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
     let clock = SystemClock::new();
 
     // Time single bytes to the echo server and back. The first one also pays for the handshake.
     let began = clock.monotonic();
-    let mut stream = dial(from, relayed).await;
+    let mut stream = dial(from, relay_address).await;
     let mut times = Vec::new();
     for byte in 0..9u8 {
         let sent = clock.monotonic();
@@ -104,7 +102,9 @@ async fn a_round_trip_takes_at_least_the_configured_time() {
     assert_eq!(stream.read_u8().await.expect("echoed"), 9);
 
     let farther = clock.monotonic() - sent;
-    assert!(farther >= ms(300), "the places moved apart: {farther:?}");
+    assert!(farther >= ms(300), "the new round-trip time applies: {farther:?}");
+
+    // One connection was relayed, none was refused, and ten bytes passed in each direction.
     assert_eq!(
         (relay.connections(), relay.unknown_source_connections(), relay.bytes()),
         (1, 0, 20)
@@ -115,9 +115,10 @@ async fn a_round_trip_takes_at_least_the_configured_time() {
 #[tokio::test]
 async fn a_long_stream_arrives_complete_and_in_order_despite_jitter() {
     let jitter = Jitter { max: ms(15), seed: 11 };
-    let (_relay, listener, relayed, from) = start_relay(2, Distances::equal(ms(40)), jitter).await;
+    let (_relay, listener, relay_address, from) =
+        start_relay(2, Distances::equal(ms(40)), jitter).await;
     let echo = tokio::spawn(echo(listener));
-    let stream = dial(from, relayed).await;
+    let stream = dial(from, relay_address).await;
     let (mut read, mut write) = stream.into_split();
 
     // Send more than may be in flight at once, so that back-pressure is tested too.
@@ -143,9 +144,9 @@ async fn a_long_stream_arrives_complete_and_in_order_despite_jitter() {
 
 #[tokio::test]
 async fn a_sender_blocks_when_too_much_is_in_flight() {
-    let (relay, listener, relayed, from) =
+    let (relay, listener, relay_address, from) =
         start_relay(3, Distances::equal(ms(20)), Jitter::default()).await;
-    let mut stream = dial(from, relayed).await;
+    let mut stream = dial(from, relay_address).await;
     let (_far, _) = listener.accept().await.expect("relayed");
 
     // The far end never reads, so writes must block once the relay and the kernel buffers are full.
@@ -153,7 +154,7 @@ async fn a_sender_blocks_when_too_much_is_in_flight() {
     let mut sent = 0usize;
     while let Ok(written) = tokio::time::timeout(ms(1500), stream.write(&block)).await {
         sent += written.expect("still open");
-        assert!(sent < 8 * IN_FLIGHT_BYTES_MAX, "the relay takes without end");
+        assert!(sent < 8 * IN_FLIGHT_BYTES_MAX, "the relay buffers without limit");
     }
 
     let held = usize::try_from(relay.bytes()).expect("fits");
@@ -165,31 +166,36 @@ async fn a_sender_blocks_when_too_much_is_in_flight() {
 
 #[tokio::test]
 async fn closing_a_connection_is_delayed_like_its_data() {
-    let (_relay, listener, relayed, from) =
+    let (_relay, listener, relay_address, from) =
         start_relay(4, Distances::equal(ms(100)), Jitter::default()).await;
-    let stream = dial(from, relayed).await;
-    let (mut far, _) = listener.accept().await.expect("relayed");
+    let stream = dial(from, relay_address).await;
+    let (mut server_stream, _) = listener.accept().await.expect("relayed");
     let clock = SystemClock::new();
 
     // The connection is closed during its simulated handshake, so the close still needs the full
     // one-way delay to arrive.
     let ended = clock.monotonic();
     drop(stream);
-    let read = tokio::time::timeout(ms(10_000), far.read(&mut [0])).await.expect("heard of it");
+    let read = tokio::time::timeout(ms(10_000), server_stream.read(&mut [0]))
+        .await
+        .expect("the close arrives");
     assert!(matches!(read, Ok(0) | Err(_)), "the end, and nothing else: {read:?}");
     assert!(clock.monotonic() - ended >= ms(49), "half a round trip later");
 }
 
 #[tokio::test]
 async fn unknown_sources_are_refused_and_a_cut_holds_data_back() {
-    let (relay, listener, relayed, from) =
+    let (relay, listener, relay_address, from) =
         start_relay(5, Distances::equal(ms(10)), Jitter::default()).await;
     let echo = tokio::spawn(echo(listener));
-    let mut stranger = dial(host(5, 77), relayed).await;
-    assert!(matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)), "its distance is unknown");
+    let mut stranger = dial(host(5, 77), relay_address).await;
+    assert!(
+        matches!(stranger.read(&mut [0]).await, Ok(0) | Err(_)),
+        "a connection from an unknown source is closed"
+    );
     assert_eq!((relay.connections(), relay.unknown_source_connections()), (0, 1));
 
-    let mut stream = dial(from, relayed).await;
+    let mut stream = dial(from, relay_address).await;
     stream.write_all(&[1]).await.expect("sent");
     assert_eq!(stream.read_u8().await.expect("echoed"), 1);
 
@@ -198,13 +204,13 @@ async fn unknown_sources_are_refused_and_a_cut_holds_data_back() {
     assert!(tokio::time::timeout(ms(300), stream.read_u8()).await.is_err(), "nothing gets through");
 
     relay.change(|distances| distances.join("eu", "us"));
-    assert_eq!(stream.read_u8().await.expect("what was on its way arrives"), 2);
+    assert_eq!(stream.read_u8().await.expect("the held-back byte arrives"), 2);
     echo.abort();
 }
 
 #[tokio::test]
 async fn two_endpoints_with_the_same_source_address_are_refused() {
-    let site = |number| {
+    let endpoint = |number| {
         let address = (host(6, number), 0).into();
         RelayEndpoint {
             region: format!("p{number}"),
@@ -213,7 +219,8 @@ async fn two_endpoints_with_the_same_source_address_are_refused() {
             relay_address: address,
         }
     };
-    let refused = Relay::start(vec![site(1), site(2)], Distances::default(), Jitter::default())
-        .expect_err("ambiguous");
+    let refused =
+        Relay::start(vec![endpoint(1), endpoint(2)], Distances::default(), Jitter::default())
+            .expect_err("ambiguous");
     assert!(refused.to_string().contains("give each an address of its own"), "{refused}");
 }

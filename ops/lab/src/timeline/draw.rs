@@ -13,13 +13,13 @@ const WIDTH: f64 = 1_100.0;
 const LEFT: f64 = 128.0;
 /// The right margin.
 const RIGHT: f64 = 14.0;
-/// The height of a lane of bands.
+/// The height of a timeline row that shows labelled intervals, such as phases or faults.
 const LANE: f64 = 22.0;
 /// The height of a chart.
 const CHART: f64 = 104.0;
 /// The space between two rows.
 const GAP: f64 = 18.0;
-/// The smallest width of a band, which keeps short ones visible.
+/// The smallest width of a labelled interval on the timeline, which keeps short ones visible.
 const BAND_MIN: f64 = 3.0;
 /// An upper estimate of the width of one character.
 const CHARACTER_WIDTH: f64 = 7.0;
@@ -40,6 +40,7 @@ struct Drawing<'a> {
 pub fn time_line(series: &Series) -> Markup {
     let mut drawing = Drawing { series, shapes: Vec::new(), y: 6.0 };
 
+    // Draw the rows of labelled time spans (lanes). Each closure gives a span's CSS class.
     drawing.lane("phase", &series.phases, |_| "phase".into());
     for lane in assign_lanes(&series.faults) {
         drawing.lane("fault", &lane, |_| "fault".into());
@@ -70,7 +71,8 @@ pub fn time_line(series: &Series) -> Markup {
     }
 }
 
-/// Distributes bands over as many lanes as it takes for none of them to overlap.
+/// Distributes `bands` (labelled time intervals) over as many rows as it takes for none of them to
+/// overlap.
 fn assign_lanes(bands: &[Band]) -> Vec<Vec<Band>> {
     let mut lanes: Vec<Vec<Band>> = Vec::new();
     for band in bands {
@@ -117,7 +119,8 @@ impl Drawing<'_> {
         self.y + CHART * (1.0 - level)
     }
 
-    /// Draws a row of bands. `class` returns the CSS class for a band.
+    /// Draws a row called `name` with `bands` (labelled time intervals). `class` returns the CSS
+    /// class for a band.
     fn lane(&mut self, name: &str, bands: &[Band], class: impl Fn(&Band) -> String) {
         let height = LANE - 4.0;
         let baseline = rounded(self.y + height - 5.0);
@@ -146,8 +149,8 @@ impl Drawing<'_> {
         self.y += LANE;
     }
 
-    /// Draws the frame of a chart: its name, a shade during faults, and a labelled grid line for
-    /// each of `levels`.
+    /// Draws the frame of a chart: its name, a shade during faults, and a grid line for each of
+    /// `levels`. A level is a height from 0 (bottom) to 1 (top), with its label.
     fn frame(&mut self, name: &str, unit: &str, levels: &[(f64, String)]) {
         let frame = html! {
             text class="name" x=(LEFT - 46.0) y=(rounded(self.y + 12.0)) { (name) }
@@ -176,6 +179,8 @@ impl Drawing<'_> {
         let total = |moment: &StepStats| moment.done + moment.refused + moment.unknown;
         let peak = series.moments.iter().map(total).max().unwrap_or(0).max(1);
         let rate = |count: u64| format!("{:.0}", count as f64 * 1e3 / series.step_ms as f64);
+
+        // Label the bottom (0.0) and the top (1.0) of the vertical axis.
         self.frame("operations", "a second", &[(0.0, "0".into()), (1.0, rate(peak))]);
 
         let step_width = (self.x(series.step_ms) - LEFT).max(1.0);
@@ -212,7 +217,8 @@ impl Drawing<'_> {
         self.y += CHART + GAP;
     }
 
-    /// Draws a line through the levels that `level_of` returns, with a gap where it returns `None`.
+    /// Draws a line through one height per time step. `level_of` returns that height, from 0
+    /// (bottom of the chart) to 1 (top), or `None` to leave a gap.
     fn line(&mut self, class: &str, title: &str, level_of: impl Fn(&StepStats) -> Option<f64>) {
         let series = self.series;
         let mut path = String::new();

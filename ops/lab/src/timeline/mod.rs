@@ -1,5 +1,5 @@
-//! The data behind the timeline that the reports of drills and of the fault harness draw. This
-//! module does no I/O.
+//! The data behind the timeline in the reports of drills (rehearsals of failures) and of the
+//! fault-injection harness. This module does no I/O.
 
 pub mod draw;
 
@@ -40,7 +40,7 @@ pub struct Band {
     pub title: String,
 }
 
-/// The timeline of a drill or fault test, ready to be drawn.
+/// The timeline of a test run with injected faults, ready to be drawn.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Series {
     /// The duration of the run, in milliseconds.
@@ -105,8 +105,9 @@ impl Series {
     }
 }
 
-/// Turns named start times, in milliseconds, into consecutive bands. Each band lasts until the next
-/// one starts, and the last until `length_ms`. Neighbouring bands with the same name are merged.
+/// Turns named start times, in milliseconds, into consecutive labelled intervals (bands) of a
+/// timeline. Each band lasts until the next one starts, and the last until `length_ms`.
+/// Neighbouring bands with the same name are merged.
 pub fn consecutive_bands<'a>(
     beginnings: impl Iterator<Item = (u64, &'a str)>,
     length_ms: u64,

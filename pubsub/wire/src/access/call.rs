@@ -22,11 +22,12 @@ use std::fmt;
 /// machine compiles a function's patterns again for every job.
 const REGEX_BYTES_MAX: usize = 1024 * 1024;
 
-/// The factor by which the cost of compiling an argument pattern is multiplied before it is charged
-/// to the work budget.
+/// The factor by which the cost of compiling an argument regex is multiplied before it is charged
+/// to the request's limit on matching work ([`Budget`]).
 ///
-/// Compilation happens in the state machine, where it delays every other write. With this factor, a
-/// token's patterns get an eighth of the time allowed for a target, which is about 30 ms.
+/// Compilation happens in the state machine, where it delays every other write. With this factor,
+/// compiling an API token's patterns may take about 30 ms, an eighth of the time allowed for
+/// matching a target expression.
 const COMPILE_WEIGHT: u64 = 8;
 
 /// A permission to run certain functions only with arguments that match regular expressions. An
@@ -96,6 +97,8 @@ impl CallPattern {
         call: &Invocation,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
+        // Key both sides by parameter, so that an argument meets its pattern whether it is passed
+        // by position or by name.
         let patterns = key_by_parameter(&call.function, &self.args, &self.kwargs);
         let given = key_by_parameter(&call.function, &call.arguments, &call.keywords);
 
@@ -148,11 +151,12 @@ impl fmt::Display for CallPattern {
     }
 }
 
-/// Pairs each positional and named item (an argument or its pattern) with the key of the parameter
+/// Labels each positional and named item (an argument, or the pattern for one) with the parameter
 /// of `function` that it belongs to.
 ///
-/// A positional item is keyed by its parameter's name if the catalog has a single-valued parameter
-/// at that position. This makes positional and keyword arguments comparable.
+/// A positional item is labelled with its parameter's name if the function catalog has a
+/// single-valued parameter at that position, and otherwise with the position. This makes positional
+/// and keyword arguments comparable.
 fn key_by_parameter<'a, T>(
     function: &str,
     positional: &'a [T],
@@ -211,6 +215,9 @@ mod tests {
         assert!(matches!(check(r"\w{15}"), Err(AccessError::Cost(..))));
     }
 
+    /// Checks the argument patterns of a permission, which are regular expressions. Here the
+    /// command must be `uptime` or `df`, `cwd` must be `/srv`, `timeout` is an optional number, and
+    /// no other argument is allowed.
     #[test]
     fn every_positional_or_named_argument_must_fully_match_its_pattern() {
         let kwargs = [("cwd".into(), "/srv".into()), ("timeout".into(), "[0-9]*".into())].into();

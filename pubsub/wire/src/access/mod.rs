@@ -33,13 +33,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The maximum number of patterns of one kind in a grant. It is limited because the state machine
-/// matches every minion of a job against each pattern.
+/// The maximum number of patterns of one kind (functions, targets and so on) in an API caller's
+/// permissions. It is limited because the state machine matches every minion of a job against each
+/// pattern.
 pub const PATTERNS_MAX: usize = 64;
 
-/// The maximum worst-case number of steps for matching one name against all globs of one kind in a
-/// grant. It is needed because read requests match these globs against every minion without a
-/// budget of their own.
+/// The maximum worst-case number of steps for matching one name against all function globs, or all
+/// target globs, in an API caller's permissions. It is needed because read requests match the
+/// target globs against every minion without a work limit of their own.
 const GLOB_STEPS_MAX: u64 = 32_000;
 
 /// The name of a grant's minion patterns in error messages.
@@ -287,7 +288,8 @@ impl Grant {
         Self::from_role(Role::Viewer)
     }
 
-    /// Validates the grant.
+    /// Validates the grant, which is a role together with patterns for the functions, arguments,
+    /// target minions and pushes that it allows.
     ///
     /// Fails if a pattern is malformed, if the patterns are too many or too expensive to match, if
     /// the role does not use a kind of pattern that is given, or if an operator lacks function or
@@ -594,8 +596,8 @@ impl ApiToken {
     /// Returns the public key derived from the token, which the cluster stores instead of the
     /// token.
     ///
-    /// The key can verify the token and proofs of it ([`crate::access::profrom_role`]), but cannot be used
-    /// to create either.
+    /// The key can verify the token and signatures made with it ([`crate::access::proof`]), but
+    /// cannot be used to create either.
     pub fn public_key(&self) -> PublicKey {
         public_key_of(&self.text())
     }

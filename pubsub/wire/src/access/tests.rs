@@ -72,6 +72,8 @@ fn an_invalid_grant_is_refused() {
     }
 }
 
+/// Checks which jobs a grant (a role with globs of functions and of minions) allows. `ci` is the
+/// caller's name, and a `None` among the minions is one whose id is unknown.
 #[test]
 fn an_operator_needs_a_matching_function_and_a_nonempty_set_of_matching_minions() {
     let id = |name: &str| MinionId::new(name).expect("an id");
@@ -106,7 +108,7 @@ fn an_operator_needs_a_matching_function_and_a_nonempty_set_of_matching_minions(
     for minions in [vec![], vec![Some(&web)]] {
         assert!(
             without_targets.may_run("ci", &call("test.ping"), minions.into_iter()).is_err(),
-            "no targets are not all targets"
+            "an empty list of target patterns must not allow all minions"
         );
     }
 

@@ -31,8 +31,8 @@ pub struct JobChanges {
     pub missing: Vec<MissingMinion>,
 }
 
-/// The configuration drift on one minion, according to its newest plan. A state has drifted if the
-/// host has changed since the state was last applied.
+/// The configuration drift on one minion, according to its newest plan (a `state.plan` dry run). A
+/// Salt state has drifted if the host has changed since the state was last applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Drift {
     /// The id of the minion.
@@ -114,8 +114,8 @@ impl StateStatus {
 }
 
 impl StateSummary {
-    /// Returns a short label for the result: the cause of the change if there is one (as in a
-    /// plan), and otherwise the status.
+    /// Returns a short label for this Salt state's result: the cause of the change if it is known
+    /// (only `state.plan` reports it), and otherwise the status.
     pub fn label(&self) -> &'static str {
         self.cause.map_or(self.status.as_str(), ChangeCause::as_str)
     }

@@ -10,7 +10,7 @@
 //! masters lose the coordinator, they perform those steps themselves.
 //!
 //! A request to `POST /v1/drill` affects only the master that receives it. The reports of finished
-//! drills are in [`super::drills`].
+//! drills are in [`super::drill_reports`].
 
 use crate::crypto::Fingerprint;
 use crate::id::{LogIndex, MinionId};
@@ -19,30 +19,34 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The maximum duration of a drill's lease on a master, in milliseconds. A master notices within
-/// this time that the drill's coordinator is gone.
+/// The maximum duration of the lease with which a drill (a fault-injection exercise) reserves a
+/// master, in milliseconds. A master notices within this time that the process running the drill is
+/// gone.
 pub const LEASE_MS_MAX: u64 = 60_000;
 
-/// The minimum duration of a drill's lease on a master, in milliseconds. It lets a coordinator on a
-/// busy machine renew the lease in time.
+/// The minimum duration of the lease with which a drill (a fault-injection exercise) reserves a
+/// master, in milliseconds. It lets the process running the drill renew the lease in time, even on
+/// a busy machine.
 pub const LEASE_MS_MIN: u64 = 1_000;
 
-/// The maximum duration of one injected fault, in milliseconds. A drill takes up to about an hour,
-/// so a quarter of an hour is enough for one fault.
+/// The maximum duration of one fault in a drill (a fault-injection exercise), in milliseconds. A
+/// drill takes up to about an hour, so a quarter of an hour is enough for one fault.
 pub const FAULT_MS_MAX: u64 = 15 * 60_000;
 
-/// The maximum time for which a drill may crash or freeze a master, in milliseconds. It is short
-/// because no request can bring the master back earlier.
+/// The maximum time for which a drill (a fault-injection exercise) may crash or freeze a master, in
+/// milliseconds. It is short because no request can bring the master back earlier.
 pub const DOWN_MS_MAX: u64 = 5 * 60_000;
 
-/// The maximum delay that a drill may add to a message, in milliseconds.
+/// The maximum delay that a drill (a fault-injection exercise) may add to a message, in
+/// milliseconds.
 pub const DELAY_MS_MAX: u64 = 10_000;
 
-/// The maximum length of a drill's name, in bytes.
+/// The maximum length of the name of a drill (a fault-injection exercise), in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// The maximum number of pending undo steps of one drill. Each action needs at most one, and a
-/// scenario has fewer actions than this.
+/// The maximum number of pending steps that undo the cluster-wide actions of one drill (a
+/// fault-injection exercise). Each action needs at most one, and a drill has fewer actions than
+/// this.
 pub const UNDOS_MAX: usize = 64;
 
 /// The direction of the messages that a simulated network cut blocks, as seen from the affected
@@ -144,7 +148,8 @@ impl Fault {
     }
 }
 
-/// A step that undoes a cluster-wide action of a drill.
+/// A step that undoes a cluster-wide action of a drill (a fault-injection exercise), such as
+/// draining a master or rejecting a minion key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum UndoStep {
@@ -174,7 +179,9 @@ impl fmt::Display for UndoStep {
     }
 }
 
-/// The steps that would undo a drill's cluster-wide actions, as sent by the drill's coordinator.
+/// The steps that would undo the cluster-wide actions of a drill (a fault-injection exercise). The
+/// process running the drill sends them to the masters, which perform them if that process
+/// disappears.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UndoList {
@@ -186,7 +193,8 @@ pub struct UndoList {
 }
 
 impl UndoList {
-    /// Returns whether this is the initial list, meaning that the drill has never had an undo step.
+    /// Returns whether this is the initial, empty list, meaning that the fault-injection drill has
+    /// never had an action to undo.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
@@ -250,7 +258,8 @@ pub enum DrillRequest {
     },
 }
 
-/// The drill that a master is taking part in, and the remaining time of its lease.
+/// The drill (fault-injection exercise) that a master is taking part in, and the time until the
+/// master gives up on it unless its lease is renewed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseView {
     /// The id of the drill.
@@ -271,7 +280,8 @@ pub struct FaultView {
     pub remaining_ms: u64,
 }
 
-/// A master's drill status, together with the health data that a drill checks.
+/// A master's status in a drill (a fault-injection exercise), together with the health data that
+/// the drill checks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DrillView {
     /// Whether the cluster's settings allow drills.
@@ -305,7 +315,8 @@ pub struct DrillView {
     /// The current value of the setting `drill_canary`.
     #[serde(default)]
     pub canary: u64,
-    /// The Raft log index of the canary write. Present only in the response to a `canary` request.
+    /// The Raft log index of the test write to the setting `drill_canary`. Present only in the
+    /// response to a `canary` request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed: Option<LogIndex>,
     /// The free space on this master's disk, as a percentage of the space that it keeps in reserve.

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The maximum size of a drill report, in bytes. It equals the largest request body that a master
-/// accepts.
+/// The maximum size of the report of a drill (a fault-injection exercise), in bytes. It equals the
+/// largest request body that a master accepts.
 pub const REPORT_BYTES_MAX: u64 = crate::limits::API_BODY_BYTES_MAX as u64;
 
 /// The maximum length of a drill report's name, in bytes.

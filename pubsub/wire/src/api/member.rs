@@ -63,7 +63,8 @@ pub struct MemberRequest {
     pub dry_run: bool,
 }
 
-/// The plan for a change to a master, computed before the change is made.
+/// A preview of a change to a master's role or status: its steps, warnings and effect on the Raft
+/// voters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberPlan {
     /// The requested change.
@@ -133,7 +134,8 @@ pub struct TransferResponse {
 pub struct SecretsView {
     /// The number of the current state secret, which increases with each rotation.
     pub epoch: u64,
-    /// The target of `epoch`. It is greater than `epoch` while a rotation is in progress.
+    /// The value that `epoch` will have once all requested rotations are done. It is greater than
+    /// `epoch` while a rotation is in progress.
     pub wanted: u64,
     /// The names of the masters that are known to have the current state secret.
     pub holders: Vec<String>,
@@ -145,8 +147,8 @@ pub struct SecretsView {
     pub wrong_dealers: Vec<WrongDealer>,
 }
 
-/// A report that a master sent another master an invalid share of the CA's key. The report remains
-/// until one of the two masters is removed.
+/// A report that a master sent another master an invalid share of the CA's private key, which is
+/// split among the masters. The report remains until one of the two masters is removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WrongDealer {
     /// The name of the master that sent the invalid share.

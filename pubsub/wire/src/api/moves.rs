@@ -13,8 +13,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of minions in one move request. A master can attach this many in about half a
-/// second, so one request cannot overload a master that receives them all.
+/// The maximum number of minions in one request to move minions to another master. A master can
+/// accept this many new sessions in about half a second, so one request cannot overload a master
+/// that receives them all.
 pub const MOVES_MAX: usize = 500;
 
 /// The time allowed for a minion to move to another master, in milliseconds. After that, the minion

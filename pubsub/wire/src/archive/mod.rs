@@ -48,21 +48,21 @@ pub const MAGIC: [u8; 16] = *b"saltern archive\n";
 /// The version of the archive format that this build writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 
-/// The length of a section's header, in bytes.
+/// The length of the header of a section in a backup archive, in bytes.
 pub const HEADER_BYTES: usize = 20;
 
-/// The length of a section's checksum, in bytes.
+/// The length of the checksum that ends each section of a backup archive, in bytes.
 pub const SUM_BYTES: usize = 32;
 
-/// The target size of a section of rows, in bytes. A corrupt byte can be located to within one
-/// section.
+/// The target size of a section of table rows in a backup archive, in bytes. Each section has its
+/// own checksum, so a corrupt byte can be located to within this size.
 pub const SECTION_BYTES: usize = 256 * 1024;
 
-/// The maximum length of a section's body, in bytes. It allows for a full section plus one more row
-/// of the largest size.
+/// The maximum length of a section's body in a backup archive, in bytes. It allows for a full
+/// section plus one more table row of the largest size.
 pub const SECTION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The maximum length of a table's name, in bytes.
+/// The maximum length of a table's name in a backup archive, in bytes.
 pub const TABLE_BYTES_MAX: usize = 64;
 
 /// The kind byte of the first section, which holds the [`ArchiveHead`].
@@ -155,7 +155,8 @@ impl Statement for ArchiveSeal {
     const CONTEXT: &'static str = "saltern archive";
 }
 
-/// Returns the start of the checksum chain, which is the hash of [`MAGIC`].
+/// Returns the checksum that the first section of an archive chains from, which is the hash of
+/// [`MAGIC`].
 fn initial_checksum() -> [u8; SUM_BYTES] {
     *blake3::hash(&MAGIC).as_bytes()
 }

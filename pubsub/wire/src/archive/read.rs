@@ -158,6 +158,9 @@ impl Reader {
     }
 
     /// Verifies and decodes all complete sections in the buffer, and removes them from it.
+    ///
+    /// An archive is a magic prefix followed by sections. Each section has a header, a body and a
+    /// checksum that also covers the previous section's checksum.
     fn take_sections(&mut self) -> Result<Vec<ArchiveSection>, ArchiveError> {
         let mut sections = Vec::new();
         let mut used = 0;
@@ -215,19 +218,19 @@ impl Reader {
         Ok(sections)
     }
 
-    /// Verifies the header that begins at file offset `from`, and returns the section's kind and
+    /// Verifies the header that begins at file offset `start`, and returns the section's kind and
     /// body length.
     fn read_header(
         &self,
         bytes: &[u8; HEADER_BYTES],
-        from: u64,
+        start: u64,
     ) -> Result<(u8, usize), ArchiveError> {
-        let corrupt = |cause: &str| {
+        let corrupt = |reason: &str| {
             let place = SectionLocation {
                 section: self.next_section,
-                bytes: from..from + HEADER_BYTES as u64,
+                bytes: start..start + HEADER_BYTES as u64,
             };
-            Err(ArchiveError::Corrupt { place, reason: cause.into() })
+            Err(ArchiveError::Corrupt { place, reason: reason.into() })
         };
         let [kind, .., l0, l1, l2, l3, _, _, _, _] = *bytes;
         let len = u32::from_be_bytes([l0, l1, l2, l3]);
@@ -242,13 +245,16 @@ impl Reader {
 
     /// Decodes the body of a section, and checks that a section of this kind is allowed at this
     /// point.
+    ///
+    /// An archive has one head section, then sections with table rows, then an end section with the
+    /// row counts and the signature.
     fn decode_section(
         &mut self,
         kind: u8,
         body: &[u8],
-        place: &SectionLocation,
+        location: &SectionLocation,
     ) -> Result<ArchiveSection, ArchiveError> {
-        let corrupt = |cause: String| ArchiveError::Corrupt { place: place.clone(), reason: cause };
+        let corrupt = |reason: String| ArchiveError::Corrupt { place: location.clone(), reason };
         match (kind, &self.head) {
             (KIND_HEAD, None) => {
                 let head: ArchiveHead =
@@ -276,6 +282,8 @@ impl Reader {
                     )));
                 }
 
+                // Keep the checksum of the preceding sections, which `finish` compares with the
+                // signed one.
                 self.end = Some((end.clone(), self.previous_checksum));
                 Ok(ArchiveSection::End(Box::new(end)))
             }
@@ -283,8 +291,8 @@ impl Reader {
         }
     }
 
-    /// Adds `rows` to the row count of `table`. Fails unless the keys are strictly ascending and
-    /// all rows of the table are contiguous.
+    /// Adds `rows` to the row count of `table`. Fails unless the row keys are strictly ascending
+    /// and all rows of the table are contiguous in the archive.
     fn count_rows(&mut self, table: &str, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
         for (key, _) in rows {
             let in_order = match &self.last_row {
@@ -312,7 +320,7 @@ impl Reader {
         }
 
         let length = self.offset + self.buffer.len() as u64;
-        let (Some(head), Some((end, sum))) = (self.head, self.end) else {
+        let (Some(head), Some((end, checksum))) = (self.head, self.end) else {
             let place = SectionLocation { section: self.next_section, bytes: self.offset..length };
             return Err(if self.has_read_magic {
                 ArchiveError::Truncated { at: length, place }
@@ -340,7 +348,7 @@ impl Reader {
             .seal
             .verify(&certificate.public_key)
             .map_err(|error| seal_error(error.to_string()))?;
-        if (seal.cluster, seal.sum) != (head.cluster, sum)
+        if (seal.cluster, seal.sum) != (head.cluster, checksum)
             || seal.rows != end.rows
             || seal.counts != end.counts
         {

@@ -70,17 +70,19 @@ fn read(
     chunk_len: usize,
 ) -> Result<(Vec<ArchiveSection>, VerifiedArchive), ArchiveError> {
     let mut reader = Reader::new();
-    let mut parts = Vec::new();
+    let mut sections = Vec::new();
     for chunk in bytes.chunks(chunk_len) {
-        parts.extend(reader.push(chunk)?);
+        sections.extend(reader.push(chunk)?);
     }
-    Ok((parts, reader.finish()?))
+    Ok((sections, reader.finish()?))
 }
 
+/// Reads a backup archive of four sections: the head, three rows of `keys`, two rows of `jobs`, and
+/// the end. The second argument of `read` is the size of the chunks that the reader is fed.
 #[test]
 fn an_archive_reads_back_unchanged_in_chunks_of_any_size() {
     let bytes = small_archive();
-    let (sections, verified) = read(&bytes, bytes.len()).expect("whole");
+    let (sections, verified) = read(&bytes, bytes.len()).expect("an intact archive");
 
     assert_eq!(
         (verified.bytes, verified.sections, verified.written_by.as_str()),
@@ -105,7 +107,7 @@ fn an_archive_reads_back_unchanged_in_chunks_of_any_size() {
 
     for chunk_len in 1..80 {
         assert_eq!(
-            read(&bytes, chunk_len).expect("the same").0,
+            read(&bytes, chunk_len).expect("the archive is readable in chunks").0,
             sections,
             "in pieces of {chunk_len}"
         );
@@ -115,12 +117,12 @@ fn an_archive_reads_back_unchanged_in_chunks_of_any_size() {
 #[test]
 fn rows_are_grouped_into_sections_of_bounded_size() {
     let bytes = archive(&[("returns", 30, 100_000)]);
-    let (parts, verified) = read(&bytes, 64 * 1024).expect("whole");
+    let (sections, verified) = read(&bytes, 64 * 1024).expect("an intact archive");
     assert!(verified.sections > 8, "{} sections", verified.sections);
 
-    let max_rows_per_section = parts
+    let max_rows_per_section = sections
         .iter()
-        .map(|part| if let ArchiveSection::Rows { rows, .. } = part { rows.len() } else { 0 })
+        .map(|section| if let ArchiveSection::Rows { rows, .. } = section { rows.len() } else { 0 })
         .max();
     assert_eq!(max_rows_per_section, Some(3));
 }
@@ -161,17 +163,20 @@ fn truncation_and_trailing_bytes_give_different_errors() {
     );
 }
 
+/// Checks that a backup archive is reported as corrupt at its second section (number 1) if that
+/// section is removed or moved.
 #[test]
 fn a_missing_or_moved_section_is_detected() {
     let bytes = small_archive();
 
-    // Find the byte ranges of the first three sections from the lengths in their headers.
+    // Find the byte ranges of the first three sections. Bytes 12 to 15 of a section's header hold
+    // the length of its body.
     let section_range = |from: usize| {
         let len =
-            u32::from_be_bytes(bytes[from + 12..from + 16].try_into().expect("four")) as usize;
+            u32::from_be_bytes(bytes[from + 12..from + 16].try_into().expect("4 bytes")) as usize;
         from..from + HEADER_BYTES + len + SUM_BYTES
     };
-    let first = section_range(16);
+    let first = section_range(MAGIC.len());
     let second = section_range(first.end);
     let third = section_range(second.end);
 
@@ -188,7 +193,7 @@ fn a_missing_or_moved_section_is_detected() {
 
     for corrupted in [without, swapped] {
         let Err(ArchiveError::Corrupt { place, .. }) = read(&corrupted, 50) else {
-            panic!("it was taken")
+            panic!("the corrupted archive was not reported as corrupt")
         };
         assert_eq!(place.section, 1);
     }

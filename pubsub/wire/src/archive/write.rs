@@ -72,7 +72,8 @@ impl Writer {
 
     /// Completes the archive and returns its remaining bytes.
     ///
-    /// `counts` are the totals to show to operators. `sign` must sign the seal with the key that
+    /// `counts` are totals to show to operators, such as the number of jobs. `sign` receives the
+    /// archive's final checksum and totals, and must sign them with the master's key that
     /// `certificate` names.
     pub fn finish(
         mut self,

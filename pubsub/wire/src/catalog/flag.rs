@@ -18,13 +18,14 @@ pub enum Flag {
     /// before the first state, to find the files that it needs, may call it.
     Constant,
 
-    /// The function changes nothing and needs no supervisor process. Its job runs inside the agent
-    /// and, unless it is batched, without a journal entry, so it may run again after a crash.
+    /// The function changes nothing and needs no separate process to supervise it. Its job runs
+    /// inside the main minion process. Unless the job is batched, it is not recorded on the
+    /// minion's disk, so it may run again after a crash.
     Pure,
 
     /// The function only reads, whatever its arguments are. It starts no program that its arguments
     /// choose, contacts no host that they name, and downloads no package index. Templates may call
-    /// it while a Salt tree is assessed.
+    /// it during `saltern assess`, which checks an existing Salt tree.
     StrictlyReadOnly,
 
     /// The function is meant to change nothing, so the checks before a state run may call it.
@@ -33,18 +34,19 @@ pub enum Flag {
     /// `pip.*` starts the program in `bin_env`, and `pkg.latest_version` may download an index.
     ReadOnly,
 
-    /// A second call changes nothing more than the first. A request to the agent that was not
-    /// answered may be sent again.
+    /// A second call changes nothing more than the first. So if the main minion process does not
+    /// respond to a request to run the function, the request may be sent again.
     Idempotent,
 
-    /// A minion in shadow mode runs the function, unless the call makes another call.
+    /// A minion in shadow mode (which must not change its host) runs the function, unless the
+    /// call's arguments name a further function to run.
     ///
     /// This does not imply [`Flag::ReadOnly`]. For example, `saltutil.kill_job` ends a job, and
-    /// `saltutil.sync_all` runs the tree's Python.
+    /// `saltutil.sync_all` runs the state tree's Python.
     AllowedInShadow,
 
-    /// A minion in shadow mode runs the function if the call has `test=True` and makes no other
-    /// call.
+    /// A minion in shadow mode (which must not change its host) runs the function if the call has
+    /// `test=True` and its arguments name no further function to run.
     AllowedInShadowWithTest,
 
     /// The function's arguments can run any command, so the caller also needs unrestricted
@@ -52,9 +54,9 @@ pub enum Flag {
     /// through its configuration.
     RunsCode,
 
-    /// The same as [`Flag::RunsCode`], but only for a call that gives the named parameter. Examples
-    /// are pillar data, which templates write into states, and a package file that no repository
-    /// vouches for.
+    /// The named parameter can run any command, so a caller that passes it also needs unrestricted
+    /// permission for `cmd.run`. Examples are pillar data, which templates write into states, and a
+    /// package file that no repository vouches for.
     RunsCodeIn(&'static str),
 
     /// The function sets a grain. Templates write grains into states, so a value that is more than
@@ -80,7 +82,7 @@ impl Flag {
         self == other || self.directly_implied().iter().any(|implied| implied.implies(other))
     }
 
-    /// Returns the flags that are one arrow away in the diagram of [`Flag`].
+    /// Returns the flags that this flag implies directly, not through another flag.
     fn directly_implied(self) -> &'static [Self] {
         match self {
             Self::Constant => &[Self::Pure],

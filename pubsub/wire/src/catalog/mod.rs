@@ -25,8 +25,8 @@ pub use parameter::{
     ANY_TEXT, ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value,
 };
 
-/// The functions of stock Salt that set a grain but have no row in the catalog, because only the
-/// Python bridge runs them.
+/// The functions of stock Salt that set a grain but are not in the catalog of built-in functions. A
+/// minion can only run them by calling stock Salt in Python.
 const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];
 
 /// A row of the catalog, which describes one built-in execution function.
@@ -49,14 +49,15 @@ pub struct Entry {
 pub enum Runner {
     /// A module of `saltern_modules`.
     Module,
-    /// The agent, because the function needs its session with a master, its jobs or its grains.
+    /// The agent (the main minion process), because the function needs the minion's session with a
+    /// master, its jobs or its grains.
     Agent,
     /// The state engine, because the function needs the state tree or the pillar.
     Engine,
 }
 
 impl Entry {
-    /// Returns whether the row lists `flag`, or lists a flag that implies it.
+    /// Returns whether this function has `flag`, directly or through a flag that implies it.
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.iter().any(|listed| listed.implies(flag))
     }
@@ -113,8 +114,8 @@ pub fn needs_revisions(function: &str) -> bool {
     find(function).is_none_or(|entry| entry.has(Flag::NeedsRevisions))
 }
 
-/// Returns whether `function` sets a grain. This includes the setters that only the Python bridge
-/// runs.
+/// Returns whether `function` sets a grain. This includes functions that are not built in, which a
+/// minion runs by calling stock Salt in Python.
 pub fn sets_grain(function: &str) -> bool {
     has(function, Flag::SetsGrain) || BRIDGED_GRAIN_SETTERS.contains(&function)
 }

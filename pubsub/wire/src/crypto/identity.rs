@@ -87,7 +87,8 @@ impl PublicKey {
     ) -> Result<(), SignatureError> {
         let framed = prefix_with_context(context, message);
 
-        // A simulated swarm caches successful checks. Without that cache, `digest` is `None`.
+        // A test that simulates many minions in one process caches successful checks. Without that
+        // cache, `digest` is `None`.
         let digest = signature_cache::digest_of(&self.0, &framed, &signature.0);
         if digest.is_some_and(|digest| signature_cache::is_known(&digest)) {
             return Ok(());
@@ -357,7 +358,7 @@ mod tests {
             errors.map(|verified| verified.expect_err("a forged signature")).collect();
         assert!(
             errors.contains(&SignatureError::InvalidKey),
-            "half of all texts of 32 bytes are no point of the curve"
+            "about half of all 32-byte strings are not points of the curve"
         );
     }
 

@@ -22,8 +22,9 @@ const VERSION: u8 = 1;
 /// The number of bytes before the ciphertext: the version and the nonce.
 const PREFIX_BYTES: usize = 1 + 12;
 
-/// A cipher for secrets at rest, keyed by the cluster's state secret, which all masters share. The
-/// state secret is wiped from memory when this is dropped.
+/// A cipher for secrets at rest. Its key is the state secret: 32 random bytes that all masters
+/// share, and that protect the secrets in the replicated state. The state secret is wiped from
+/// memory when this is dropped.
 #[derive(Clone)]
 pub struct Sealer {
     secret: Zeroizing<[u8; 32]>,
@@ -111,7 +112,8 @@ impl Sealer {
             .map_err(|_| UnsealError::DecryptionFailed { context })
     }
 
-    /// Derives the key for `context` from the state secret, and returns a cipher with that key.
+    /// Derives the encryption key for `context` (the kind of secret) from the secret that all
+    /// masters share, and returns a cipher with that key.
     fn cipher(&self, context: &'static str) -> Aes256Gcm {
         let mut key = Zeroizing::new([0; 32]);
         #[expect(

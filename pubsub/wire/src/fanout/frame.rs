@@ -26,7 +26,8 @@ use std::time::Duration;
 /// The format version, which is the first byte of every frame.
 const VERSION: u8 = 1;
 
-/// The context string of a frame's signature, which makes it invalid for any other purpose.
+/// The domain separation string for the signature of a broadcast frame, which makes the signature
+/// invalid for any other purpose.
 const CONTEXT: &str = "saltern fanout frame";
 
 /// The length of a frame's header, in bytes.
@@ -38,13 +39,13 @@ const SIGNATURE_BYTES: usize = 64;
 /// The length of the AES-GCM authentication tag, in bytes.
 const TAG_BYTES: usize = 16;
 
-/// The maximum number of frames that one key may encrypt. This is the limit of NIST SP 800-38D,
-/// section 8.3. It is enforced even though counter nonces never repeat.
+/// The maximum number of broadcast frames that one AES-GCM key may encrypt. This is the limit of
+/// NIST SP 800-38D, section 8.3. It is enforced even though counter nonces never repeat.
 pub const FRAMES_PER_KEY_MAX: u64 = 1 << 32;
 
-/// The time for which a minion still accepts frames under the previous fan-out key. Keys arrive on
-/// the session and frames on another connection, so the new key can overtake the last frames of the
-/// old one.
+/// The time for which a minion still accepts a master's broadcasts under the previous encryption
+/// key. Keys arrive on the session and broadcasts on another connection, so the new key can
+/// overtake the last broadcasts under the old one.
 const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 
 /// The reason why a broadcast could not be encrypted into a frame.
@@ -66,8 +67,8 @@ pub enum SealError {
     },
 }
 
-/// The unencrypted header of a fan-out frame. Its fields are untrusted until the frame's signature
-/// has been checked.
+/// The unencrypted header of a frame that a master broadcasts to its minions. Its fields are
+/// untrusted until the frame's signature has been checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
     /// The master that claims to have sent the frame.
@@ -129,8 +130,8 @@ impl FrameHeader {
     }
 }
 
-/// The master's side of the fan-out, which encrypts and signs frames under one key. There must be
-/// only one sealer per key, because two would repeat a nonce.
+/// The master's side of its broadcasts to minions, which encrypts frames under one key and signs
+/// them. There must be only one sealer per encryption key, because two would repeat a nonce.
 pub struct FrameSealer {
     key: FanoutKey,
     cipher: Aes256Gcm,
@@ -147,12 +148,13 @@ impl FrameSealer {
         Self { key, cipher, identity, counter: 0 }
     }
 
-    /// Returns the fan-out key, which the master sends to each minion through its session.
+    /// Returns the key that encrypts the broadcasts, which the master sends to each minion through
+    /// its session.
     pub fn key(&self) -> &FanoutKey {
         &self.key
     }
 
-    /// Returns the number of frames sealed so far.
+    /// Returns the number of broadcast frames encrypted with this key so far.
     pub fn frames_sealed(&self) -> u64 {
         self.counter
     }
@@ -203,8 +205,8 @@ impl fmt::Debug for FrameSealer {
     }
 }
 
-/// The reason why a minion rejected a fan-out frame. The caller counts these errors. A rejected
-/// frame has no effect on the next one.
+/// The reason why a minion rejected a frame that a master broadcast. The caller counts these
+/// errors. A rejected frame has no effect on the next one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The frame is too short to hold a header, a tag and a signature.
@@ -271,7 +273,8 @@ pub enum OpenError {
     Codec(#[from] CodecError),
 }
 
-/// A fan-out key on the receiving side, with the counter that protects against replays.
+/// A minion's key for decrypting a master's broadcasts, with the counter that protects against
+/// replays.
 struct ReceiveKey {
     key: FanoutKey,
     cipher: Aes256Gcm,
@@ -285,15 +288,15 @@ impl ReceiveKey {
         Self { key, cipher, next_counter: 0 }
     }
 
-    /// Returns whether `header` names this key.
+    /// Returns whether `header` says that its frame was encrypted with this key.
     fn matches(&self, header: &FrameHeader) -> bool {
         self.key.epoch == header.epoch && self.key.stream == header.stream
     }
 }
 
-/// The minion's side of one master's fan-out, which verifies and decrypts frames and rejects
-/// replays. It holds the current and the previous key. It reads no clock, so the caller passes its
-/// monotonic time as `now`.
+/// The minion's side of one master's broadcasts, which verifies and decrypts frames and rejects
+/// replays. It holds the current and the previous decryption key. It reads no clock, so the caller
+/// passes its monotonic time as `now`.
 pub struct FrameOpener {
     /// The master's identity key, which verifies the signatures.
     public_key: PublicKey,
@@ -314,11 +317,11 @@ impl FrameOpener {
         self.current.key.master
     }
 
-    /// Switches to a new fan-out key from the master. The previous key is accepted for another 30
-    /// s.
+    /// Switches to a new key for decrypting the master's broadcasts. The previous key is accepted
+    /// for another 30 seconds from `now`.
     ///
-    /// Ignores a key of another master, and a key whose epoch is not newer unless the master has
-    /// restarted.
+    /// Ignores a key of another master, and a key whose epoch (sequence number) is not newer,
+    /// unless the master has restarted.
     pub fn rekey(&mut self, key: FanoutKey, now: Duration) {
         let master_restarted = key.stream != self.current.key.stream;
         if key.master != self.current.key.master
@@ -478,8 +481,8 @@ mod tests {
         let frame = FrameSealer::new(other, Identity::from_seed([1; 32]))
             .seal(&keepalive(1))
             .expect("seal");
-        let expect = OpenError::WrongMaster { found: MasterId(8), expected: MasterId(7) };
-        assert_eq!(opener.open(&frame, NOW), Err(expect));
+        let expected = OpenError::WrongMaster { found: MasterId(8), expected: MasterId(7) };
+        assert_eq!(opener.open(&frame, NOW), Err(expected));
     }
 
     #[test]
@@ -499,8 +502,8 @@ mod tests {
         );
 
         let later = old.seal(&keepalive(3)).expect("seal");
-        let expect = OpenError::UnknownEpoch { epoch: 1, newest: 2 };
-        assert_eq!(opener.open(&later, NOW + Duration::from_secs(30)), Err(expect));
+        let expected = OpenError::UnknownEpoch { epoch: 1, newest: 2 };
+        assert_eq!(opener.open(&later, NOW + Duration::from_secs(30)), Err(expected));
     }
 
     #[test]
@@ -528,7 +531,7 @@ mod tests {
         assert_eq!(opener.open(&[1; 104], NOW), Err(OpenError::TooShort { len: 104 }));
         assert_eq!(opener.open(&[2; 105], NOW), Err(OpenError::Version { found: 2 }));
         let len = FANOUT_FRAME_BYTES_MAX + 1;
-        let expect = OpenError::TooLarge { len, max: FANOUT_FRAME_BYTES_MAX };
-        assert_eq!(opener.open(&vec![1; len], NOW), Err(expect));
+        let expected = OpenError::TooLarge { len, max: FANOUT_FRAME_BYTES_MAX };
+        assert_eq!(opener.open(&vec![1; len], NOW), Err(expected));
     }
 }

@@ -83,8 +83,8 @@ pub struct Keepalive {
     /// A counter that rises by one with each keepalive since the master started. A gap shows that
     /// frames were lost.
     pub sequence: u64,
-    /// The newest job that this master has published. A minion that missed the job requests it by
-    /// attaching to the master again.
+    /// The newest job that this master has published. A minion that missed the job gets it by
+    /// opening a new session with the master.
     pub newest_job: Option<JobId>,
     /// The cluster's logical time.
     pub time: LogicalTime,

@@ -38,7 +38,7 @@ fn certificate() -> Signed<Certificate> {
 }
 
 fn initiator() -> Initiator {
-    let expectation = MasterRequirements {
+    let requirements = MasterRequirements {
         ca: identity(1).public_key().fingerprint(),
         cluster: Some(cluster()),
         generation_min: 1,
@@ -46,7 +46,7 @@ fn initiator() -> Initiator {
     Initiator::new(
         identity(3),
         MinionId::new("web-1").expect("valid"),
-        expectation,
+        requirements,
         &FixedEntropy(11),
     )
 }
@@ -102,6 +102,11 @@ fn fuzz_handshake_proof() {
     });
 }
 
+/// Fuzzes the master's proof of identity, which is the payload of message 2 of the three Noise
+/// handshake messages.
+///
+/// `identity(1)` is the CA's key and `identity(2)` the real master's. `keep!` offers an input to
+/// the corpus. The fuzz target returns whether the input was accepted.
 #[test]
 fn fuzz_handshake_master_proof() {
     // An impostor encrypts any payload correctly, as its reply to the minion's hello.
@@ -140,6 +145,11 @@ fn fuzz_handshake_master_proof() {
     });
 }
 
+/// Fuzzes the minion's proof of identity, which is the payload of the last of the three Noise
+/// handshake messages.
+///
+/// `identity(3)` is the real minion's key. `keep!` offers an input to the corpus. The fuzz target
+/// returns whether the input was accepted.
 #[test]
 fn fuzz_handshake_minion_proof() {
     // Runs the handshake as a minion that sends `payload` in its final message. Returns the
@@ -172,7 +182,7 @@ fn fuzz_handshake_minion_proof() {
                 assert_eq!(
                     established.peer.public_key,
                     identity(3).public_key(),
-                    "a name without its key"
+                    "the master accepted a key that the minion did not prove"
                 );
                 true
             }

@@ -202,14 +202,14 @@ pub struct Initiator {
 
 impl Initiator {
     /// Starts a handshake for `minion`, whose private key is `identity`. The master must meet
-    /// `expectation`. The ephemeral and static Noise keys come from `entropy`.
+    /// `requirements`. The ephemeral and static Noise keys come from `entropy`.
     pub fn new(
         identity: Identity,
         minion: MinionId,
-        expectation: MasterRequirements,
+        requirements: MasterRequirements,
         entropy: &dyn Entropy,
     ) -> Self {
-        Self { noise: Noise::initiator(entropy), identity, minion, expectation }
+        Self { noise: Noise::initiator(entropy), identity, minion, expectation: requirements }
     }
 
     /// Returns the first handshake message, to send to the master.
@@ -219,9 +219,9 @@ impl Initiator {
         self.noise.write(1, &[SESSION_VERSION])
     }
 
-    /// Returns the first handshake message with the `ticket` by which a busy master assigned this
-    /// minion a time slot. Send it only to that master, because others might mistake it for another
-    /// protocol version.
+    /// Returns the first handshake message, including the `ticket` that a busy master issued when
+    /// it told this minion to come back later. Send it only to that master, because others might
+    /// mistake it for another protocol version.
     ///
     /// Fails if the first message was already written.
     pub fn hello_at_slot(&mut self, ticket: Ticket) -> Result<Vec<u8>, HandshakeError> {
@@ -287,7 +287,8 @@ impl Initiator {
             return Err(HandshakeError::OldGeneration { lowest, found: certificate.generation });
         }
 
-        // The certified key must have signed this handshake and the master's Noise static key.
+        // The certified key must have signed this handshake and the master's Noise static key,
+        // which arrived in handshake message 2.
         let remote = self.noise.remote_static(2)?;
         certificate
             .public_key

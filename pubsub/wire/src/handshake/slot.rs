@@ -17,18 +17,21 @@
 
 use crate::handshake::SESSION_VERSION;
 
-/// The longest time that a minion waits for a handshake slot, in milliseconds. It limits the delay
-/// that a forged slot can cause.
+/// The longest time that a minion waits when a busy master tells it to retry the handshake later,
+/// in milliseconds. That reply is not authenticated, so this limits the delay that a forged one can
+/// cause.
 pub const SLOT_WAIT_MS_MAX: u32 = 60_000;
 
-/// The length of an encoded ticket, in bytes.
+/// The length of an encoded [`Ticket`] (a reservation for a later handshake at a busy master), in
+/// bytes.
 const TICKET_BYTES: usize = 24;
 
-/// The length of a slot message, in bytes: a marker byte, the wait and the ticket. It is shorter
-/// than a second handshake message, which has at least two keys and a tag.
+/// The length of the message with which a busy master tells a minion to connect later, in bytes: a
+/// marker byte, the wait and the reservation ticket. It is shorter than a normal handshake reply,
+/// which has at least two keys and a tag.
 const SLOT_BYTES: usize = 1 + 4 + TICKET_BYTES;
 
-/// The first byte of a slot message.
+/// The first byte of the message with which a busy master tells a minion to connect later.
 const SLOT_MARK: u8 = 0x51;
 
 /// The length of the ephemeral key that precedes the payload of a minion's hello, in bytes.
@@ -44,7 +47,8 @@ pub struct Ticket {
     pub secret: [u8; 16],
 }
 
-/// A busy master's reply to a hello, which tells the minion when to connect again.
+/// A busy master's reply to a minion's first handshake message, which tells the minion when to
+/// connect again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Slot {
     /// The time to wait before connecting again, in milliseconds.
@@ -99,8 +103,8 @@ impl Slot {
         bytes
     }
 
-    /// Decodes a master's first message as a slot, or returns `None` if it is not one. The wait is
-    /// capped at [`SLOT_WAIT_MS_MAX`].
+    /// Decodes a master's first message as an instruction to connect later, or returns `None` if it
+    /// is something else. The wait is capped at [`SLOT_WAIT_MS_MAX`].
     #[must_use]
     pub fn from_bytes(message: &[u8]) -> Option<Self> {
         let bytes: &[u8; SLOT_BYTES] = message.try_into().ok()?;

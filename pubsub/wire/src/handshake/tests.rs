@@ -173,8 +173,8 @@ fn a_certificate_that_the_ca_did_not_sign_is_refused() {
     let self_made = certificate(&peers.master, 3, &Identity::from_seed([9; 32]));
     let responder =
         Responder::new(peers.master.clone(), self_made, peers.ca.public_key(), &entropy(22));
-    let expect = HandshakeError::NotCertified(SignatureError::Forged);
-    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expect));
+    let expected = HandshakeError::NotCertified(SignatureError::Forged);
+    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expected));
 }
 
 #[test]
@@ -183,42 +183,45 @@ fn a_stolen_certificate_does_not_help_without_its_key() {
     let thief = Identity::from_seed([66; 32]);
     let certificate = certificate(&peers.master, 3, &peers.ca);
     let responder = Responder::new(thief, certificate, peers.ca.public_key(), &entropy(22));
-    let expect =
+    let expected =
         HandshakeError::Forged { role: "master", claimed: peers.master.public_key().fingerprint() };
-    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expect));
+    assert_eq!(peers.verify_master(peers.initiator(), responder).err(), Some(expected));
 }
 
+/// Checks which cluster ids and generations a minion (the initiator) accepts in a master's
+/// certificate. The test master has generation 3. A generation is fenced if it is below the
+/// minion's `generation_min`.
 #[test]
 fn another_cluster_and_a_fenced_generation_are_refused() {
     let peers = test_peers();
 
     // The master belongs to another cluster of the same generation.
     let elsewhere = ClusterId::from_bytes([6; 16]);
-    let expectation = MasterRequirements { cluster: Some(elsewhere), ..peers.expectation() };
+    let requirements = MasterRequirements { cluster: Some(elsewhere), ..peers.expectation() };
     let initiator =
-        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
-    let expect = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
-    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expect));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
+    let expected = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
+    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expected));
 
     // A master of another cluster with a higher generation passes, because its cluster may have
     // been restored from the minion's. Its master list is checked later.
-    let expectation =
+    let requirements =
         MasterRequirements { cluster: Some(elsewhere), generation_min: 2, ..peers.expectation() };
     let initiator =
-        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     assert!(peers.verify_master(initiator, peers.responder()).is_ok(), "it may be a successor");
 
     // The master's certificate is older than the lowest generation that the minion accepts.
-    let expectation = MasterRequirements { generation_min: 4, ..peers.expectation() };
+    let requirements = MasterRequirements { generation_min: 4, ..peers.expectation() };
     let initiator =
-        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
-    let expect = HandshakeError::OldGeneration { lowest: 4, found: 3 };
-    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expect));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
+    let expected = HandshakeError::OldGeneration { lowest: 4, found: 3 };
+    assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expected));
 
     // The minion has not learned its cluster's id yet.
-    let expectation = MasterRequirements { cluster: None, ..peers.expectation() };
+    let requirements = MasterRequirements { cluster: None, ..peers.expectation() };
     let initiator =
-        Initiator::new(peers.minion.clone(), peers.id.clone(), expectation, &entropy(11));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     assert!(
         peers.verify_master(initiator, peers.responder()).is_ok(),
         "a minion that does not know its cluster yet"
@@ -241,8 +244,8 @@ fn a_minion_that_claims_another_minions_key_is_refused() {
     let claimed = peers.minion.public_key();
     let proof = MinionProof { minion: peers.id.clone(), public_key: claimed, signature };
     let message = noise.write(3, &encode(&proof)).expect("write");
-    let expect = HandshakeError::Forged { role: "minion", claimed: claimed.fingerprint() };
-    assert_eq!(responder.handle_proof(&message).err(), Some(expect));
+    let expected = HandshakeError::Forged { role: "minion", claimed: claimed.fingerprint() };
+    assert_eq!(responder.handle_proof(&message).err(), Some(expected));
 }
 
 #[test]

@@ -35,14 +35,14 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Returns the budget for one whole request. Spending all of it takes too long to do on a
-    /// worker thread of an async runtime.
+    /// Returns the allowance of pattern-matching work and memory for one whole request. Spending
+    /// all of it takes too long to do on a worker thread of an async runtime.
     pub const fn full() -> Self {
         Self::new(TARGET_STEPS_MAX, TARGET_MEMORY_BYTES_MAX)
     }
 
-    /// Returns the budget for compiling a stored target, or for filtering a list by a glob. Both
-    /// are only a part of a request.
+    /// Returns the allowance of pattern-matching work and memory for a small part of a request,
+    /// such as compiling a mine value's `allow_tgt` or filtering a list by a glob.
     pub const fn small() -> Self {
         Self::new(4_000_000, 4 << 20)
     }

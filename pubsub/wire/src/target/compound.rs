@@ -52,7 +52,7 @@ impl Word<'_> {
 }
 
 /// Splits a compound target into words at whitespace. Grouping parentheses become words of their
-/// own.
+/// own. Each word has its position in `text`, in characters counted from 1.
 fn split_words(text: &str) -> Vec<Word<'_>> {
     let mut tokens = Vec::new();
     let mut position = 1;
@@ -272,6 +272,8 @@ fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, 
         engine,
         meaning,
     };
+
+    // The pattern begins two characters into the word, after the letter and the `@`.
     match engine {
         'G' => compiler.grain(body, position + 2),
         'E' => compiler.regex(body, position + 2),

@@ -34,6 +34,9 @@ fn map(value: serde_json::Value) -> Map {
     serde_json::from_value(value).expect("an object")
 }
 
+/// Compiles hostile target expressions and measures the peak allocation. `longest_or_of` repeats a
+/// term, joined by `or`, up to the length limit of a target. As in Salt, `E@` is a regular
+/// expression, `G@` a grain glob, `J@` a regular expression over pillar and `L@` a list.
 #[test]
 fn no_target_takes_more_memory_than_the_budget() {
     // These targets must be rejected as too expensive.
@@ -68,6 +71,7 @@ fn no_target_takes_more_memory_than_the_budget() {
             "{target:.40} took {peak} bytes"
         );
 
+        // The targets of `too_expensive` come first, and only the later ones may compile.
         let is_too_expensive = matches!(error, Some(TargetError::TooExpensive(_)));
         assert!(
             is_too_expensive || (error.is_none() && number >= too_expensive.len()),
@@ -99,12 +103,15 @@ fn a_spent_budget_is_an_error_even_under_not() {
     }
 }
 
+/// Checks that the budget, which limits the steps and memory spent on a target expression, suffices
+/// for large but realistic targets. `joined(count, separator, term)` joins that many generated
+/// terms, and `id(n)` is the id of minion `n`.
 #[test]
 fn large_legitimate_targets_fit_the_budget_on_ten_thousand_minions() {
     let grains = map(json!({"os": "Debian", "roles": ["web", "cache"], "rack": "r999"}));
 
     // Each case is a target and the number of the 10,000 minions that it must select.
-    for (expression, expect) in [
+    for (expression, expected) in [
         (format!("L@{}", joined(2_900, ",", |n| id(n).to_string())), 2_900),
         (joined(2_500, " or ", |n| id(n).to_string()), 2_500),
         (joined(2_000, " and ", |n| format!("not {}", id(n))), 8_000),
@@ -128,7 +135,7 @@ fn large_legitimate_targets_fit_the_budget_on_ten_thousand_minions() {
         }
 
         println!("{target:.40}: {} steps, {} bytes", budget.steps(), budget.bytes());
-        assert_eq!(selected, expect, "{target:.40}");
+        assert_eq!(selected, expected, "{target:.40}");
     }
 }
 

@@ -11,9 +11,11 @@
 
 use super::budget::{Budget, OverBudget};
 
-/// The budget steps charged for starting a substring search.
+/// The work charged to a request's [`Budget`] for starting a substring search, in steps (about one
+/// character comparison each).
 const SEARCH_STEPS: u64 = 8;
-/// The number of bytes that a substring search scans for one budget step.
+/// The number of bytes that a substring search scans for each step of work charged to a request's
+/// [`Budget`].
 const SEARCH_BYTES_PER_STEP: u64 = 4;
 
 /// A parsed glob.
@@ -48,6 +50,9 @@ enum Token {
 
 impl Glob {
     /// Parses `pattern`. This cannot fail, because every string is a valid glob.
+    ///
+    /// The pattern is split at its stars into segments. `head` is the segment before the first
+    /// star, and `starred` holds the segment after each star.
     pub fn new(pattern: &str) -> Self {
         let chars: Vec<char> = pattern.chars().collect();
         let mut segments = Vec::new();
@@ -117,7 +122,8 @@ impl Glob {
         Ok(true)
     }
 
-    /// Returns an upper bound on the budget steps for matching any text of `len` bytes.
+    /// Returns an upper bound on the work for matching any text of `len` bytes, in the steps that a
+    /// [`Budget`] counts.
     pub fn steps_max(&self, len: usize) -> u64 {
         let len = len as u64;
         let searched = self.starred.split_last().map_or(&[][..], |(_, middle)| middle);
@@ -174,8 +180,8 @@ impl Segment {
         size_of::<Self>() + heap
     }
 
-    /// Returns the rest of `text` if it begins with this segment, or `None` if it does not. Fails
-    /// if `budget` runs out.
+    /// Returns the rest of `text` if it begins with this star-free part of a glob, or `None` if it
+    /// does not. Fails if `budget` runs out.
     fn strip_prefix<'a>(
         &self,
         text: &'a str,
@@ -197,8 +203,8 @@ impl Segment {
         }
     }
 
-    /// Returns the rest of `text` if it ends with this segment, or `None` if it does not. Fails if
-    /// `budget` runs out.
+    /// Returns the rest of `text` if it ends with this star-free part of a glob, or `None` if it
+    /// does not. Fails if `budget` runs out.
     fn strip_suffix<'a>(
         &self,
         text: &'a str,
@@ -318,7 +324,7 @@ mod tests {
 
     #[test]
     fn globs_match_like_pythons_fnmatch() {
-        for (pattern, text, expect) in [
+        for (pattern, text, expected) in [
             ("*", "", true),
             ("*", "web-a", true),
             ("web-?", "web-a", true),
@@ -348,7 +354,7 @@ mod tests {
             ("", "", true),
             ("", "a", false),
         ] {
-            assert_eq!(Glob::new(pattern).matches(text), expect, "{pattern:?} on {text:?}");
+            assert_eq!(Glob::new(pattern).matches(text), expected, "{pattern:?} on {text:?}");
         }
     }
 

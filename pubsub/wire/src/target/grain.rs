@@ -17,7 +17,7 @@ use super::glob::Glob;
 use super::regex::Regex;
 use super::regex_cost::Subject;
 use crate::limits::SECRET_CHARS_MIN;
-use crate::pillar::MASK;
+use crate::value::MASK;
 use crate::{Map, Value};
 use std::borrow::Cow;
 
@@ -25,17 +25,20 @@ use std::borrow::Cow;
 /// value. Grains nest two or three levels deep, and an IPv6 address adds seven colons.
 const SPLITS_MAX: usize = 16;
 
-/// The budget steps charged for looking up a short key in a map.
+/// The work charged to a request's [`Budget`] for looking up a short key in a map, in steps (about
+/// one character comparison each).
 const LOOKUP_STEPS: u64 = 8;
 
-/// The budget steps charged for visiting one value.
+/// The work charged to a request's [`Budget`] for visiting one grain or pillar value, in steps
+/// (about one character comparison each).
 const VALUE_STEPS: u64 = 4;
 
-/// The result of matching a pattern. `Ok(None)` means that the result is unknown, because it
-/// depends on a masked secret.
+/// The result of matching a pattern against grains or pillar. `Ok(None)` means that the result is
+/// unknown, because it depends on a secret that was replaced by a placeholder.
 type MatchResult = Result<Option<bool>, OverBudget>;
 
-/// A parsed grain or pillar target. It matches if any of its splits into a path and a value does.
+/// A parsed grain or pillar target such as `a:b:c`. Any colon may separate the path from the value,
+/// and the target matches if one of these readings does.
 #[derive(Debug, Clone)]
 pub(super) struct GrainPattern(Vec<Split>);
 
@@ -102,13 +105,13 @@ impl GrainPattern {
         grains: &Map,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let found = any_match(self.0.iter().map(|split| match split.path.split_first() {
+        let matched = any_match(self.0.iter().map(|split| match split.path.split_first() {
             Some((name, rest)) if name == "id" => {
                 split.matches_at_path(&id.into(), rest, false, budget)
             }
             Some(_) | None => split.matches_in_map(grains, &split.path, false, budget),
         }));
-        Ok(found? == Some(true))
+        Ok(matched? == Some(true))
     }
 
     /// Returns whether the pattern matches `pillar`, in which secrets are masked. Returns `None` if
@@ -187,8 +190,9 @@ impl Split {
         Ok(Some(false))
     }
 
-    /// Follows `path` into `value` and matches the value there. In a list, a key is tried both as
-    /// an index and as a key of each mapping in the list.
+    /// Follows `path` into `value` and matches the value there. In a list, a path component is
+    /// tried both as an index and as a key of each mapping in the list. `masked` means that secrets
+    /// in `value` were replaced by a placeholder, which gives an unknown result.
     fn matches_at_path(
         &self,
         value: &Value,
@@ -219,7 +223,8 @@ impl Split {
     }
 
     /// Matches `value` against the pattern. A scalar is compared as Python would print it, in lower
-    /// case. A list matches if one of its elements does.
+    /// case. A list matches if one of its elements does. `masked` means that secrets in `value`
+    /// were replaced by a placeholder, which gives an unknown result.
     fn matches_value(&self, value: &Value, masked: bool, budget: &mut Budget) -> MatchResult {
         budget.spend(VALUE_STEPS)?;
         let text: Cow<'_, str> = match value {
@@ -266,6 +271,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Checks Salt's grain targets of the form `path:glob`, where colons also separate the steps of
+    /// the path. Keys are case-sensitive, and values are not.
     #[test]
     fn grains_match_by_path_list_and_text() {
         let grains = json!({
@@ -276,7 +283,7 @@ mod tests {
         });
 
         let Value::Object(grains) = grains else { unreachable!("an object was written") };
-        for (text, expect) in [
+        for (text, expected) in [
             ("os:Debian", true),
             ("os:debian", true),
             ("os:Deb*", true),
@@ -314,7 +321,7 @@ mod tests {
             let pattern = GrainPattern::glob(text, &mut Budget::full()).expect(text);
             assert_eq!(
                 pattern.matches("web-1", &grains, &mut Budget::full()),
-                Ok(expect),
+                Ok(expected),
                 "{text}"
             );
         }

@@ -276,11 +276,11 @@ impl Target {
     /// Compiles a target that is stored and compiled again for every reader, such as the mine's
     /// `allow_tgt`.
     ///
-    /// The steps are charged to `budget`, but the memory is not, so drop the matcher before
-    /// compiling the next one.
+    /// The CPU work is charged to the request's `budget`, but the memory is not, so drop the
+    /// matcher before compiling the next one.
     ///
     /// Fails if the expression is invalid, matches on pillar, or exceeds either [`Budget::small`]
-    /// or the steps left in `budget`.
+    /// or the work left in `budget`.
     pub fn stored_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
         let mut small_budget = Budget::small();
         let matcher = self.matcher(&mut small_budget);
@@ -444,15 +444,19 @@ enum Node {
     Not(Box<Node>),
 }
 
-/// The budget steps charged per byte of a target for splitting it into words and ids.
+/// The work charged to a request's [`Budget`] per byte of a target expression for splitting it into
+/// words and ids, in steps (about one character comparison each).
 const PARSE_STEPS: u64 = 16;
 
-/// The budget steps charged for visiting one node of a compiled target.
+/// The work charged to a request's [`Budget`] for visiting one node of a compiled target, in steps
+/// (about one character comparison each).
 const NODE_STEPS: u64 = 2;
 
-/// The memory charged for a set of ids, in bytes. It covers the first node of the B-tree.
+/// The memory charged to a request's [`Budget`] for a set of minion ids, in bytes. It covers the
+/// first node of the B-tree.
 const SET_BYTES: usize = 320;
-/// The memory charged for each id in a set, in bytes, in addition to its text.
+/// The memory charged to a request's [`Budget`] for each minion id in a set, in bytes, in addition
+/// to its text.
 const SET_ENTRY_BYTES: usize = 64;
 
 /// A compiler that turns the terms of a target into nodes, and charges their cost to a budget. Its

@@ -12,10 +12,11 @@ use regex_automata::util::primitives::StateID;
 use regex_syntax::ast::ErrorKind;
 use regex_syntax::hir::translate::TranslatorBuilder;
 
-/// The size limit of one automaton, in bytes.
+/// The size limit of the NFA of one regular expression, in bytes.
 const NFA_BYTES_MAX: usize = 1 << 20;
 
-/// The budget steps charged for visiting one NFA state.
+/// The work charged to a request's [`Budget`] for visiting one NFA state, in steps (about one
+/// character comparison each).
 const STATE_STEPS: u64 = 2;
 
 /// A compiled regular expression.

@@ -18,13 +18,16 @@ const NESTING_MAX: u32 = 64;
 /// The regex parser's peak memory per byte of the expression, in bytes.
 const SYNTAX_BYTES: usize = 384;
 
-/// The budget steps charged per byte of a regular expression for parsing and translating it.
+/// The work charged to a request's [`Budget`] per byte of a regular expression for parsing and
+/// translating it, in steps (about one character comparison each).
 const SYNTAX_STEPS: u64 = 64;
 
-/// The budget steps charged once for setting up the regex compiler.
+/// The work charged to a request's [`Budget`] for setting up the regex compiler, in steps (about
+/// one character comparison each).
 const SETUP_STEPS: u64 = 1_000;
 
-/// The budget steps charged for compiling one syntax node, counted after repetitions are expanded.
+/// The work charged to a request's [`Budget`] for compiling one regex syntax node, in steps. Nodes
+/// are counted after repetitions are expanded.
 const NODE_STEPS: u64 = 16;
 
 /// The maximum number of character ranges in a Unicode table such as `\w`.
@@ -32,11 +35,12 @@ const TABLE_RANGES: u64 = 1_000;
 /// The memory that one Unicode table may take while classes are combined, in bytes.
 const TABLE_BYTES: usize = 32 << 10;
 
-/// The budget steps charged for compiling one Unicode table into an automaton over UTF-8.
+/// The work charged to a request's [`Budget`] for compiling one Unicode class such as `\w` into an
+/// automaton over UTF-8, in steps.
 const TABLE_STEPS: u64 = 40_000;
 
-/// The budget steps charged for case-folding a class that may span all 1.1 million Unicode
-/// characters.
+/// The work charged to a request's [`Budget`] for case-folding a regex class that may span all 1.1
+/// million Unicode characters, in steps.
 const FOLD_STEPS: u64 = 2_000_000;
 
 /// The reason why a regular expression was rejected before compilation.
@@ -130,8 +134,11 @@ impl CostEstimate {
         steps
     }
 
-    /// Adds the cost of `ast` to the estimate. Enclosing repetitions will make `copies` copies of
-    /// it.
+    /// Adds the cost of compiling the regular expression `ast` to the estimate. Enclosing
+    /// repetitions will make `copies` copies of it.
+    ///
+    /// A "table" is a predefined character class, such as `\w`. A "named table" is a Unicode class,
+    /// such as `\p{Greek}`.
     fn visit(&mut self, ast: &Ast, copies: u64) {
         self.nodes = self.nodes.saturating_add(copies);
         match ast {
@@ -191,6 +198,8 @@ impl CostEstimate {
     /// non-ASCII characters.
     fn visit_member(&mut self, item: &ClassSetItem, copies: u64) -> bool {
         self.nodes = self.nodes.saturating_add(copies);
+
+        // The members of a class are kept sorted, so each may cost a step for every member so far.
         self.ranges += 1;
         self.sorting_steps += self.ranges;
 

@@ -43,7 +43,7 @@ fn each_kind_matches_as_in_salt() {
     use TargetKind::{Glob, Grain, List, Regex};
 
     let all = vec!["web-a", "web-b", "db-a", "db-b.example.org"];
-    for (kind, expression, expect) in [
+    for (kind, expression, expected) in [
         (Glob, "*", all.clone()),
         (Glob, "web-?", vec!["web-a", "web-b"]),
         (Glob, "*-a", vec!["web-a", "db-a"]),
@@ -57,13 +57,13 @@ fn each_kind_matches_as_in_salt() {
         (Grain, "os:deb*", all.clone()),
         (Grain, "dc:region:us", vec![]),
     ] {
-        assert_eq!(matched(kind, expression), expect, "{expression}");
+        assert_eq!(matched(kind, expression), expected, "{expression}");
     }
 }
 
 #[test]
 fn compound_operators_have_salts_precedence() {
-    for (expression, expect) in [
+    for (expression, expected) in [
         ("web-*", vec!["web-a", "web-b"]),
         ("web-a or db-a", vec!["web-a", "db-a"]),
         ("web-* and *-a", vec!["web-a"]),
@@ -84,13 +84,13 @@ fn compound_operators_have_salts_precedence() {
         ("((web-a))", vec!["web-a"]),
         ("  web-a\tor\n web-b ", vec!["web-a", "web-b"]),
     ] {
-        assert_eq!(matched(TargetKind::Compound, expression), expect, "{expression}");
+        assert_eq!(matched(TargetKind::Compound, expression), expected, "{expression}");
     }
 }
 
 #[test]
 fn only_targets_with_a_grain_term_need_grains() {
-    for (kind, expression, expect) in [
+    for (kind, expression, expected) in [
         (TargetKind::Glob, "*", false),
         (TargetKind::Grain, "os:*", true),
         (TargetKind::Compound, "web* and not ( db* or G@os:* )", true),
@@ -98,7 +98,7 @@ fn only_targets_with_a_grain_term_need_grains() {
     ] {
         assert_eq!(
             target(kind, expression).matcher(&mut Budget::full()).expect(expression).needs_grains(),
-            expect,
+            expected,
             "{expression}"
         );
     }
@@ -111,7 +111,7 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
         [json!({"id": "db-a"}), json!({"id": ["db-a"]}), json!({"id": {"name": "db-a"}}), json!({})]
     {
         let grains = reported.as_object().expect("a map");
-        for (expression, expect) in
+        for (expression, expected) in
             [("id:web-a", true), ("id:db-a", false), ("id:name:db-a", false)]
         {
             let matcher = target(TargetKind::Grain, expression)
@@ -119,7 +119,7 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
                 .expect(expression);
             assert_eq!(
                 matcher.matches(&id, grains, &mut Budget::full()),
-                Ok(expect),
+                Ok(expected),
                 "{expression} on {reported}"
             );
         }

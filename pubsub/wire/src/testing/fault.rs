@@ -30,7 +30,8 @@ compile_error!(
      saltern-minion -p saltern-cli`)"
 );
 
-/// A named place in the code at which a test can inject a fault.
+/// A fault point: a named place in the code at which a test can make the process die, sleep or
+/// fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Point {
     /// The point's name, in the form `subject.action.before` or `subject.action.after`.
@@ -41,7 +42,7 @@ pub struct Point {
     pub fallible: bool,
 }
 
-/// The programs that have fault points.
+/// The programs that contain fault points, which are the places where a test can inject a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
     /// `saltern-master`.
@@ -56,7 +57,7 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
     Point { name, program, fallible }
 }
 
-/// All fault points of all programs.
+/// All fault points: the named places at which a test can make a program die, sleep or fail.
 pub const POINTS: [Point; 31] = {
     use Program::{Master, Minion, Supervisor};
 
@@ -124,8 +125,8 @@ const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
     true
 }
 
-/// Marks a fault point, and runs the action that a test has armed there, if any. See [the
-/// module](crate::testing::fault).
+/// Marks a fault point, a named place at which a test can make the process die, sleep or fail. Runs
+/// the action that a test has armed there, if any. See [the module](crate::testing::fault).
 #[cfg(feature = "faults")]
 #[macro_export]
 macro_rules! fault_point {
@@ -144,7 +145,8 @@ macro_rules! fault_point {
     }};
 }
 
-/// Marks a fault point. It expands to nothing, because the feature `faults` is off.
+/// Marks a place at which a test can inject a failure. It expands to nothing, because the feature
+/// `faults` is off.
 #[cfg(not(feature = "faults"))]
 #[macro_export]
 macro_rules! fault_point {
@@ -184,7 +186,7 @@ mod armed {
         Error,
     }
 
-    /// A fault to inject: the fault point, the action, and the hit at which it fires.
+    /// A fault to inject: where in the code, what happens, and on which pass through that place.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Fault {
         /// The index of the fault point in [`POINTS`].
@@ -212,7 +214,8 @@ mod armed {
     /// A fault that is waiting to fire.
     struct Armed {
         fault: Fault,
-        /// The number of hits until the fault fires, including the hit at which it does.
+        /// The number of passes through the fault point until the fault fires, including the pass
+        /// on which it does.
         hits_left: u64,
     }
 
@@ -226,7 +229,9 @@ mod armed {
         ARMED.lock()
     }
 
-    /// Parses one fault specification, such as `log.sync.before=sleep:20@3+`.
+    /// Parses one specification of a fault to inject, of the form `POINT=ACTION[@HIT[+]]`. For
+    /// example, `log.sync.before=sleep:20@3+` sleeps for 20 ms whenever the code reaches the point
+    /// `log.sync.before`, from the third time on.
     ///
     /// Fails if the syntax is wrong, the point or action is unknown, or the action is `error` and
     /// the point cannot handle an error.
@@ -263,7 +268,8 @@ mod armed {
         Ok(Fault { index, action, hit, repeats })
     }
 
-    /// Arms `fault`, replacing any fault that was armed at the same point.
+    /// Arms `fault`, so that it fires when the code reaches its fault point. Replaces any fault
+    /// that was armed at the same point.
     pub fn arm(fault: Fault) {
         let mut armed = armed();
         armed.retain(|other| other.fault.index != fault.index);
@@ -316,14 +322,14 @@ mod armed {
     fn take_due_action(index: usize) -> Option<Action> {
         let mut armed = armed();
         let at = armed.iter().position(|armed| armed.fault.index == index)?;
-        let found = &mut armed[at];
-        found.hits_left = found.hits_left.saturating_sub(1);
-        if found.hits_left > 0 {
+        let entry = &mut armed[at];
+        entry.hits_left = entry.hits_left.saturating_sub(1);
+        if entry.hits_left > 0 {
             return None;
         }
 
-        let action = found.fault.action;
-        if !found.fault.repeats {
+        let action = entry.fault.action;
+        if !entry.fault.repeats {
             armed.remove(at);
         }
         Some(action)
@@ -356,11 +362,11 @@ mod armed {
         });
     }
 
-    /// Serves the control socket at `path` on a new thread.
+    /// Serves the socket through which tests arm faults, at `path` and on a new thread.
     ///
-    /// A job supervisor inherits this path from its minion, and instead fetches its faults from
-    /// there. It must not serve the socket even if its minion is dead, because the next minion
-    /// will.
+    /// A job supervisor (the child process that runs one job) inherits this path from its minion,
+    /// and only fetches its faults from there. It must not serve the socket even if its minion is
+    /// dead, because the restarted minion will.
     fn listen(path: &std::path::Path) {
         if std::env::args_os().nth(1).is_some_and(|argument| argument == "supervise") {
             fetch_supervisor_faults(path).into_iter().for_each(arm);
@@ -381,8 +387,8 @@ mod armed {
         }
     }
 
-    /// Fetches the faults for this job supervisor from its minion's control socket. Returns an
-    /// empty list if the minion is dead.
+    /// Fetches the faults to inject into this job supervisor (the process that runs one job) from
+    /// its minion's control socket at `path`. Returns an empty list if the minion is dead.
     fn fetch_supervisor_faults(path: &std::path::Path) -> Vec<Fault> {
         let Ok(mut minion) = UnixStream::connect(path) else { return Vec::new() };
         let mut line = String::new();
@@ -393,8 +399,10 @@ mod armed {
         line.trim().split(';').filter_map(|spec| parse(spec).ok()).collect()
     }
 
-    /// Counts a newly started job supervisor as one hit of every supervisor fault point. Returns
-    /// the faults that are due in that supervisor, separated by `;`.
+    /// Returns the specifications of the faults that are due in a newly started job supervisor (the
+    /// process that runs one job), separated by `;`.
+    ///
+    /// Each call counts as one pass through every fault point in the supervisor's code.
     fn take_supervisor_faults() -> String {
         let of_supervisors = |point: &&super::Point| point.program == Program::Supervisor;
         let due = POINTS.iter().filter(of_supervisors).filter_map(|point| {
@@ -420,8 +428,8 @@ mod armed {
         }
     }
 
-    /// Runs one control command and returns the reply: `ok`, the hit counts, a supervisor's faults,
-    /// or an error message.
+    /// Runs one line from the fault injection socket and returns the reply: `ok`, how often each
+    /// fault point was passed, the faults for a job's process, or an error message.
     fn run_command(line: &str) -> String {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("arm", spec) => match parse(spec) {

@@ -49,7 +49,8 @@ const EXECUTIONS_SHORT: usize = 20_000;
 /// targets.
 const TIME_SHORT: Duration = Duration::from_millis(700);
 
-/// The maximum length of a mutation script, in bytes. It also limits purely random inputs.
+/// The maximum length of a mutation script, the random bytes that choose how a corpus file is
+/// mutated. It also limits the length of purely random inputs.
 pub const SCRIPT_BYTES_MAX: usize = 1024;
 
 /// The maximum length of a mutated input, in bytes. It is a few times the size of the largest
@@ -76,7 +77,8 @@ const BOUNDARY_LENGTHS: [u64; 16] = [
     u64::MAX,
 ];
 
-/// The interval, in scripts, at which a script is also applied to the most expensive input so far.
+/// How often the fuzzer also mutates the most expensive input so far, to search for the worst case:
+/// once per this many generated inputs.
 const CLIMB_EVERY: u64 = 8;
 
 /// The memory and steps that a fuzz target may use for one input. Each limit is a fixed amount plus
@@ -87,9 +89,9 @@ pub struct Limits {
     pub bytes: u64,
     /// The additional peak memory allowed per byte of input, in bytes.
     pub bytes_per_byte: u64,
-    /// The budget steps allowed for the empty input.
+    /// The units of work, as counted by the parser itself, that are allowed for the empty input.
     pub steps: u64,
-    /// The additional budget steps allowed per byte of input.
+    /// The additional units of work allowed per byte of input.
     pub steps_per_byte: u64,
 }
 
@@ -118,7 +120,7 @@ impl Limits {
 pub struct Verdict {
     /// Whether the parser accepted the input.
     pub accepted: bool,
-    /// The number of steps that the parser's budget counted.
+    /// The units of work that the parser counted against its budget.
     pub steps: u64,
 }
 
@@ -225,7 +227,7 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
     /// Reads the corpus in `dir` and runs `target` on each file unchanged.
     ///
     /// Panics if the corpus is missing or empty, or if the target rejects a file whose name does
-    /// not begin with `may_be_rejected`.
+    /// not begin with `refused`.
     pub fn new(
         parser: &'static str,
         dir: &str,
@@ -271,8 +273,9 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         run
     }
 
-    /// Runs the target on the input that `script` derives from the corpus. Every few calls, it also
-    /// applies the script to the most expensive input so far.
+    /// Mutates a corpus file, using the bytes of `script` as random choices, and runs the fuzz
+    /// target on the result. Every few calls, it also mutates and runs the most expensive input so
+    /// far.
     pub fn execute(&mut self, script: &[u8]) {
         let input = mutate(&self.corpus, script);
         self.run_input(&input);
@@ -323,8 +326,8 @@ impl<F: FnMut(&[u8]) -> V, V: Into<Verdict>> Run<F> {
         accepted
     }
 
-    /// Panics if `input` exceeded the limits, and remembers it if it is the most expensive one so
-    /// far.
+    /// Panics if the peak memory (`bytes`) or the work (`steps`) spent on `input` exceeded the
+    /// limits. Remembers `input` if it is the most expensive one so far.
     fn check_cost(&mut self, input: &[u8], bytes: u64, steps: u64) {
         let len = input.len() as u64;
         let bytes_max = self.limits.bytes + self.limits.bytes_per_byte * len;
@@ -407,7 +410,8 @@ pub fn mutate(corpus: &[Vec<u8>], script: &[u8]) -> Vec<u8> {
     input
 }
 
-/// Applies one mutation, chosen by `script`, to `input`.
+/// Applies one mutation to `input`, using the bytes of `script` as random choices. Some mutations
+/// copy from a file of `corpus`.
 fn mutate_once(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>) {
     let mutation = script.byte() % 10;
     let at = script.below(input.len() + 1);
@@ -446,8 +450,8 @@ fn mutate_once(input: &mut Vec<u8>, corpus: &[Vec<u8>], script: &mut Script<'_>)
         7 => {
             // Repeat a range, sometimes often enough to make the input very long or deeply nested.
             let times = [1, 1, 2, 300][usize::from(script.byte() % 4)];
-            let doubled = input[at..at + len].repeat(times);
-            input.splice(at..at, doubled);
+            let repeated = input[at..at + len].repeat(times);
+            input.splice(at..at, repeated);
         }
         8 => {
             // Replace a range with a piece of another corpus file.
@@ -538,15 +542,15 @@ mod tests {
 
         // The target panics on any input that begins with `G`.
         let mut run = Run::new("test", dir, Limits::DECODER, MEASURE, |bytes: &[u8]| {
-            assert_ne!(bytes.first(), Some(&b'G'), "harm");
+            assert_ne!(bytes.first(), Some(&b'G'), "deliberate panic");
             true
         });
         run.execute(&[0]);
         assert_eq!((run.executions, run.accepted), (2, 2));
 
         // A script that begins with 255 passes its other bytes to the target unchanged.
-        let harm = catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'G', 1])));
-        assert!(harm.is_err());
+        let panicked = catch_unwind(AssertUnwindSafe(|| run.execute(&[255, b'G', 1])));
+        assert!(panicked.is_err());
         assert_eq!(run.failed.as_deref(), Some(b"G\x01".as_slice()));
 
         // A target that rejects a corpus file fails too.
@@ -555,6 +559,6 @@ mod tests {
             Run::new("test", dir, Limits::DECODER, MEASURE, |_: &[u8]| false).report()
         });
         assert!(refused.is_err(), "a corpus holds valid inputs");
-        std::fs::remove_dir_all(dir).expect("it was there");
+        std::fs::remove_dir_all(dir).expect("the directory is removed");
     }
 }

@@ -32,18 +32,19 @@ pub enum Planted {
     VoteNotPersisted,
     /// A follower acknowledges one append in sixteen without writing it to the log on disk.
     FollowerAcksDroppedAppend,
-    /// A master lets minions attach without confirming with a majority that its replicated state is
-    /// current, even if it has never reached a majority.
+    /// A master accepts minion sessions without confirming with a majority that its replicated
+    /// state is current, even if it has never reached a majority.
     AuthenticateFromStaleFollower,
     /// A minion writes its journal without syncing it.
     JournalNotFsynced,
     /// A file is moved into place by a rename, but its directory is not synced.
     RenameWithoutDirsync,
-    /// The storage engine opens the log with its default recovery, which drops everything after a
-    /// flipped bit. The mark that would reveal the loss is not checked.
+    /// The storage engine opens the Raft log with its default recovery, which drops everything
+    /// after a flipped bit. The separate record of how far the log reached, which would reveal the
+    /// loss, is not checked.
     DefaultWalRecovery,
-    /// A master confirms a return to its minion as committed while the return is still queued in
-    /// the inbox.
+    /// A master tells a minion that its job return is committed while the return is still queued in
+    /// the master's memory.
     ReturnAckedBeforeCommit,
     /// Mine values are ordered by the wall clock of their minion.
     MineByWallClock,
@@ -55,14 +56,16 @@ pub enum Planted {
     ReusedNodeId,
     /// A master keeps serving a minion whose key was rejected, and lets it reconnect.
     RejectedKeyServed,
-    /// Every master that should get a share of the CA's key gets the whole key.
+    /// Every master that should get one share of the CA's split private key gets the whole key.
     WholeKeyEach,
     /// A starting master votes and follows a leader immediately, although its disk may be an older
     /// copy.
     OldCopyVotes,
-    /// A revision of files is proposed as soon as one voter holds it, instead of a majority.
+    /// A new revision of the served files is proposed to Raft as soon as one voter has stored it,
+    /// instead of a majority.
     AnnounceBeforeMajority,
-    /// A minion starts a batched job when it is offered, before the cluster has confirmed its slot.
+    /// A minion starts a batched job as soon as it is offered a slot in the batch, before the
+    /// cluster has confirmed the slot.
     StartBeforeSlotConfirmed,
 }
 
@@ -87,7 +90,7 @@ mod chosen {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    /// All planted bugs, each with its name for `SALTERN_PLANTED`.
+    /// All deliberate bugs that tests can enable, each with its name for `SALTERN_PLANTED`.
     pub const ALL: [(Planted, &str); 17] = [
         (Planted::AcknowledgeBeforeFsync, "acknowledge-before-fsync"),
         (Planted::VoteNotPersisted, "vote-not-persisted"),
@@ -117,7 +120,7 @@ mod chosen {
         static THREAD_OVERRIDE: Cell<Option<Option<Planted>>> = const { Cell::new(None) };
     }
 
-    /// The error for a name that belongs to no planted bug.
+    /// The error for a name that matches none of the deliberate bugs that tests can enable.
     #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
     #[error("{name:?} is no planted bug: take one of {}", ALL.map(|(_, name)| name).join(", "))]
     pub struct UnknownBug {
@@ -128,17 +131,18 @@ mod chosen {
     ///
     /// Fails if there is no such bug. The error lists the valid names.
     pub fn by_name(name: &str) -> Result<Planted, UnknownBug> {
-        let found = ALL.iter().find(|(_, found)| *found == name);
-        found.map(|(bug, _)| *bug).ok_or_else(|| UnknownBug { name: name.into() })
+        let entry = ALL.iter().find(|(_, entry)| *entry == name);
+        entry.map(|(bug, _)| *bug).ok_or_else(|| UnknownBug { name: name.into() })
     }
 
     /// Returns the name of `bug`, as used in `SALTERN_PLANTED`.
     #[must_use]
     pub fn name(bug: Planted) -> &'static str {
-        ALL.iter().find(|(found, _)| *found == bug).map_or("", |(_, name)| name)
+        ALL.iter().find(|(candidate, _)| *candidate == bug).map_or("", |(_, name)| name)
     }
 
-    /// A guard that restores this thread's previous choice of planted bug when it is dropped.
+    /// A guard that keeps a deliberate bug enabled in this thread. Dropping it restores the
+    /// thread's previous choice.
     #[derive(Debug)]
     pub struct Chosen {
         previous: Option<Option<Planted>>,
@@ -197,7 +201,7 @@ mod chosen {
 
         #[test]
         fn a_chosen_bug_is_enabled_only_in_its_thread_until_the_guard_drops() {
-            assert!(ALL.iter().all(|(bug, _)| !is(*bug)), "none by itself");
+            assert!(ALL.iter().all(|(bug, _)| !is(*bug)), "no bug is enabled by default");
             let chosen = choose(by_name("reused-node-id").ok());
             assert!(is(Planted::ReusedNodeId) && !is(Planted::VoteNotPersisted));
 

@@ -43,8 +43,8 @@ pub fn enable(count_max: usize) {
     });
 }
 
-/// Returns the cache key for a signature check, which is a hash of all its inputs. Returns `None`
-/// if the cache is disabled.
+/// Returns the cache key for a signature check: a hash of the public `key`, the signed bytes
+/// (`framed`) and `signature`. Returns `None` if the cache is disabled.
 pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> Option<[u8; 32]> {
     MEMO.get()?;
     // The key and the signature have fixed lengths, so the concatenation is unambiguous.
@@ -53,13 +53,13 @@ pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> 
 
 /// Returns whether the signature check with this `digest` has succeeded before.
 pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
-    MEMO.get().is_some_and(|memo| memo.lock().known.contains(digest))
+    MEMO.get().is_some_and(|cache| cache.lock().known.contains(digest))
 }
 
 /// Records that the signature check with this `digest` succeeded, if the cache is enabled.
 pub(crate) fn record_valid(digest: [u8; 32]) {
-    if let Some(memo) = MEMO.get() {
-        memo.lock().insert(digest);
+    if let Some(cache) = MEMO.get() {
+        cache.lock().insert(digest);
     }
 }
 
@@ -70,13 +70,13 @@ mod tests {
 
     #[test]
     fn a_full_cache_evicts_its_oldest_entry() {
-        let mut memo =
+        let mut cache =
             SignatureCache { known: BTreeSet::new(), order: VecDeque::new(), count_max: 2 };
         for number in [1, 2, 2, 3] {
-            memo.insert([number; 32]);
+            cache.insert([number; 32]);
         }
-        assert_eq!(memo.known.iter().map(|digest| digest[0]).collect::<Vec<_>>(), [2, 3]);
-        assert_eq!(memo.order.len(), 2);
+        assert_eq!(cache.known.iter().map(|digest| digest[0]).collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(cache.order.len(), 2);
     }
 
     #[test]
@@ -91,7 +91,7 @@ mod tests {
             assert!(one.public_key().verify("a", b"message", &signature).is_ok());
             assert!(
                 one.public_key().verify("b", b"message", &signature).is_err(),
-                "another sort of statement"
+                "another signing context"
             );
             assert!(
                 one.public_key().verify("a", b"massage", &signature).is_err(),

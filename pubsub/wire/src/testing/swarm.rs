@@ -39,7 +39,7 @@ pub struct SwarmStats {
     pub minions: usize,
     /// The number of minions that were ordered to stay offline.
     pub away: usize,
-    /// The number of minions that were ordered to freeze.
+    /// The number of minions that were ordered to stop responding, as if their machine hung.
     pub frozen: usize,
     /// The number of minions that have a primary session with a master.
     pub attached: usize,
@@ -60,7 +60,7 @@ pub struct SwarmStats {
     pub executed: u64,
     /// The number of function calls that failed.
     pub failed: u64,
-    /// The number of jobs that ran with a journal entry.
+    /// The number of jobs that a minion recorded in its journal and then ran.
     pub jobs: u64,
     /// The number of journalled jobs that started a second time on the same minion. It must stay 0.
     pub doubled: u64,
@@ -72,8 +72,8 @@ pub struct SwarmStats {
     pub dials: u64,
     /// The number of attempts to open a session that failed.
     pub dials_failed: u64,
-    /// The number of attempts to open a primary session. The rest of `dials` were for standby
-    /// sessions.
+    /// The number of attempts to open a primary session, the one on which a minion gets its jobs.
+    /// Attempts for standby sessions are not included.
     pub attempts: u64,
     /// The number of times that the minions synced their journals.
     pub syncs: u64,
@@ -136,10 +136,11 @@ pub struct SwarmCommandResult {
     pub minions: usize,
     /// The wall-clock time at which the command was given, in microseconds.
     pub at_us: u64,
-    /// Statistics of the runs of a marked call or a job, if the command requested them.
+    /// How often and when the minions ran the job, or the labelled test calls, that the command
+    /// asked about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<RunStats>,
-    /// The swarm's current statistics, if the command requested them.
+    /// The current statistics of all simulated minions, if the command requested them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Box<SwarmStats>>,
 }
@@ -157,8 +158,8 @@ impl SwarmCommandResult {
     }
 }
 
-/// Statistics of how often and when the minions of a swarm ran one job, or the calls that a test
-/// marked with one name.
+/// Statistics of how often and when simulated minions ran one job, or all calls to which a test
+/// gave the same label.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunStats {
     /// The number of runs.

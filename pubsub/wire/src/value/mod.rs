@@ -13,6 +13,9 @@ pub use python::{quoted, repr};
 use crate::Value;
 use crate::limits::{RETURN_DEPTH_MAX, VALUE_DEPTH_MAX};
 
+/// The text that replaces a secret in output.
+pub const MASK: &str = "(secret)";
+
 /// The error for a value whose lists and mappings nest too deeply. It holds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a value nests deeper than {0} lists and mappings: flatten it, or pass it as text")]
@@ -81,7 +84,7 @@ mod tests {
         assert_eq!(
             check_return_depth(&deep(RETURN_DEPTH_MAX)),
             Ok(()),
-            "what was taken comes back wrapped"
+            "a return may nest deeper, because it can wrap an accepted argument"
         );
         assert_eq!(check_return_depth(&deep(RETURN_DEPTH_MAX + 1)), Err(TooDeep(RETURN_DEPTH_MAX)));
     }

@@ -54,7 +54,7 @@ pub struct GitRepository {
     path: PathBuf,
     readers: Mutex<Readers>,
     creating: Mutex<()>,
-    /// The held commits whose refs are known to be durable.
+    /// The commits protected from garbage collection whose refs are known to be durable.
     synced: Mutex<BTreeSet<ObjectId>>,
     /// A lock that is exclusive while packs are deleted, and shared while packs are added or relied
     /// on.
@@ -123,9 +123,9 @@ impl GitRepository {
         self.index_pack(&[STRICT], limits, |input| Ok(io::copy(&mut pack.file, input).map(drop)?))
     }
 
-    /// Stores `count` untrusted objects like [`Repository::write`], with the strict checks of a
-    /// `git push`. Git trusts objects that are already stored, so untrusted ones must never get in
-    /// unchecked.
+    /// Stores `count` untrusted objects from `stream`, each a git object header followed by its
+    /// content, with the strict checks of a `git push`. Git trusts objects that are already stored,
+    /// so untrusted ones must never get in unchecked.
     ///
     /// Fails with `Refused` if an object is malformed or refers to an object that is absent.
     pub fn receive_objects(
@@ -168,7 +168,7 @@ impl GitRepository {
     }
 
     /// Returns the bytes on disk of all objects that the commits `own` reach and the commits
-    /// `others` do not. Commits that are not held (see [`Repository::hold`]) are ignored.
+    /// `others` do not. Commits that [`Repository::hold`] does not protect are ignored.
     ///
     /// Fails if git cannot be run or cannot read the objects.
     pub fn exclusive_bytes(
@@ -244,6 +244,7 @@ impl GitRepository {
         limits: Limits,
         feed: impl FnOnce(&mut dyn Write) -> Result<(), RepositoryError>,
     ) -> Result<(), RepositoryError> {
+        // Keep garbage collection from deleting packs until this function returns.
         let _packs = self.keep_packs();
         self.create()?;
         fs::create_dir_all(self.path.join(INCOMING_DIR))?;
@@ -349,6 +350,10 @@ impl Repository for GitRepository {
         }
     }
 
+    /// Writes a git pack to `out` with the objects that are reachable from `want`, but not from
+    /// `have`. Only the commits of `have` that are held here (kept by a ref) count.
+    ///
+    /// Fails with `Missing` if an object of `want` is not stored.
     fn pack(
         &self,
         want: &[ObjectId],
@@ -366,8 +371,8 @@ impl Repository for GitRepository {
         let held = self.held()?;
         let revisions = lines(want) + &excluded(have.iter().filter(|id| held.contains(id)));
 
-        // `--shallow` lets git make deltas against `have`, although revisions do not descend from
-        // each other.
+        // `--shallow` lets git make deltas against `have`, although the commits stored here do not
+        // descend from each other.
         let arguments = [
             "pack-objects",
             "--quiet",
@@ -423,6 +428,8 @@ impl Repository for GitRepository {
         Ok(held)
     }
 
+    /// Deletes every object that is not reachable from a held commit, which is one that a ref
+    /// keeps. Repacks the remaining objects into a single pack.
     fn collect_garbage(&self) -> Result<(), RepositoryError> {
         let _guard = self.packs.write();
         if !self.exists() {
@@ -501,8 +508,8 @@ fn lines<'a>(ids: impl IntoIterator<Item = &'a ObjectId>) -> String {
 
 /// Returns the `git rev-list` input that excludes `commits` from a walk.
 ///
-/// Git finds common history by commit dates, which revisions do not have. So each commit's parents
-/// (its layers) and its tree are excluded explicitly.
+/// Git finds common history by commit dates, which the commits stored here do not have. So each
+/// commit's parents and its tree are excluded explicitly.
 fn excluded<'a>(commits: impl Iterator<Item = &'a ObjectId>) -> String {
     commits.map(|id| format!("^{id}\n^{id}^@\n^{id}^{{tree}}\n")).collect()
 }

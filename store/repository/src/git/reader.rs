@@ -61,8 +61,9 @@ impl Reader {
         info: ObjectInfo,
         out: &mut dyn Write,
     ) -> Result<(), RepositoryError> {
-        let found = copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.exit_error())?;
-        if found != id {
+        let actual_id =
+            copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.exit_error())?;
+        if actual_id != id {
             return Err(RepositoryError::Corrupt(format!(
                 "the content of {id} does not match its id"
             )));

@@ -29,7 +29,7 @@ const EXPANSION_FACTOR: u64 = 100;
 /// The time that git gets to index any pack. It gets one more second for every [`BYTES_PER_SECOND`]
 /// bytes that the pack expands to.
 const INDEX_TIMEOUT_MIN: Duration = Duration::from_secs(300);
-/// The slowest indexing speed that the timeout allows for.
+/// The slowest speed at which git is assumed to index a pack, for computing its timeout.
 const BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// The maximum length of a delta's header, which is two sizes of at most ten bytes each.
@@ -132,7 +132,8 @@ impl UntrustedPack {
                 self.add_delta(input, inflater, size).map(drop)
             }
             ID_DELTA => {
-                // Skip the id of the base. Git may copy the base from the repository, so count it.
+                // Skip the 20-byte id of the base. Git may copy the base from the repository, so
+                // count its size, which `add_delta` returns.
                 read_bytes::<20>(input)?;
                 self.delta_bytes += self.add_delta(input, inflater, size)?;
                 self.check_expansion()

@@ -8,12 +8,12 @@ use std::sync::Arc;
 #[test]
 fn a_simulated_power_loss_drops_commits_that_are_not_held() {
     let memory = Arc::new(MemoryRepository::default());
-    let shared: SharedRepository = memory.clone();
-    let [held, written] = ["held", "written"].map(|text| layer_of(&shared, &[("a", text)]));
-    shared.hold(held).expect("held");
+    let repository: SharedRepository = memory.clone();
+    let [held, written] = ["held", "written"].map(|text| layer_of(&repository, &[("a", text)]));
+    repository.hold(held).expect("held");
     memory.lose_power();
     assert_eq!(
-        (file_contents(&shared, held), shared.missing(&[written])),
+        (file_contents(&repository, held), repository.missing(&[written])),
         (vec!["a=held".into()], Ok(vec![written]))
     );
 }

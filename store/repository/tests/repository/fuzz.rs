@@ -27,6 +27,6 @@ fn fuzz_git_objects() {
 
 #[test]
 fn fuzz_object_stream() {
-    keep!("object_stream", "two", b"blob 5\0hellotree 0\0".to_vec());
+    keep!("object_stream", "two", b"blob 5\0hellotree 0\0"[..]);
     fuzz!("object_stream", |bytes| MemoryRepository::default().write(2, &mut &bytes[..]).is_ok());
 }

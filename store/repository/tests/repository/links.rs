@@ -29,7 +29,7 @@ impl Host {
     }
 
     fn write(&self, name: &str, text: &str) {
-        fs::create_dir_all(self.path(name).parent().expect("a parent")).expect("made");
+        fs::create_dir_all(self.path(name).parent().expect("a parent")).expect("created");
         fs::write(self.path(name), text).expect("written");
     }
 
@@ -123,11 +123,14 @@ fn a_named_link_of_another_user_stays_below_its_directory() {
     }
 }
 
+/// Races the import of a directory against an attacker who swaps a subdirectory with a symlink to
+/// `keys`, which holds secrets. `seen` collects all output of the import, and must never contain
+/// the word "secret".
 #[test]
 fn a_directory_that_is_swapped_with_a_link_never_leaks_names_or_content() {
     let host = Host::new();
     host.write("tree/inner/key", "public");
-    fs::create_dir(host.path("keys/secret-name")).expect("made");
+    fs::create_dir(host.path("keys/secret-name")).expect("created");
     host.link("swap", host.path("keys").to_str().expect("UTF-8"));
     let dir = host.dir("tree", &[]);
     let is_done = AtomicBool::new(false);

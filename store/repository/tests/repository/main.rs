@@ -21,7 +21,7 @@ fn temp_git_repository() -> (SharedRepository, TempDir) {
     (Arc::new(GitRepository::open(dir.path().join("files.git"))), dir)
 }
 
-/// Stores `files` (pairs of path and content) as a layer commit, and returns its id.
+/// Stores `files` (pairs of path and content) as a git commit, and returns its id.
 fn layer_of(repository: &SharedRepository, files: &[(&str, &str)]) -> ObjectId {
     let files: Vec<_> = files.iter().map(|(path, text)| (*path, text.as_bytes())).collect();
     layer::from_files(&**repository, &files).expect("stored")

@@ -53,6 +53,7 @@ fn a_pack_contains_only_the_missing_objects(source: &SharedRepository, target: &
     let new = layer_of(source, &[("renamed/large", &noise), ("motd", "two")]);
     source.hold(old).expect("held");
 
+    // Pack the old commit fully, and the new one relative to it. The unknown id is ignored.
     let full_pack = pack(source, old, &[]);
     let incremental_pack = pack(source, new, &[old, ObjectId([7; 20])]);
     assert!(
@@ -62,6 +63,7 @@ fn a_pack_contains_only_the_missing_objects(source: &SharedRepository, target: &
         incremental_pack.len()
     );
 
+    // Both packs give the target the same files as the source has.
     for (pack, commit) in [(full_pack, old), (incremental_pack, new)] {
         target.unpack(&mut &pack[..]).expect("unpacked");
         target.hold(commit).expect("held");
@@ -85,18 +87,21 @@ fn an_incomplete_commit_cannot_be_held(source: &SharedRepository, target: &Share
     assert_eq!(
         source.hold(root.files),
         Err(RepositoryError::Missing(root.files)),
-        "a tree is no commit"
+        "a tree cannot be held, because it is not a commit"
     );
     assert_eq!((target.held(), target.verify()), (Ok([].into()), Ok(())));
 }
 
+/// Checks that garbage collection keeps only what a held (pinned) commit reaches. A layer is a
+/// commit with one source's files, and `overlay` merges layers into a commit that has them as
+/// parents.
 fn garbage_collection_keeps_exactly_the_held_commits(
     repository: &SharedRepository,
     _: &SharedRepository,
 ) {
     let [a, b, released, loose] =
         ["a", "b", "released", "loose"].map(|name| layer_of(repository, &[(name, name)]));
-    let revision = overlay(&**repository, &[a, b]).expect("made");
+    let revision = overlay(&**repository, &[a, b]).expect("merged");
     repository
         .hold(revision)
         .and(repository.hold(released))
@@ -104,20 +109,19 @@ fn garbage_collection_keeps_exactly_the_held_commits(
         .expect("done");
     let before = repository.size_bytes().expect("a size");
 
+    // Only the merged commit is still held. It keeps its parents `a` and `b`.
     repository.collect_garbage().and(repository.collect_garbage()).expect("collected");
     assert_eq!(repository.missing(&[a, b, released, loose]), Ok(vec![released, loose]));
     assert_eq!(file_contents(repository, revision), ["a=a", "b=b"]);
     assert!(repository.size_bytes().expect("a size") < before);
 
+    // Releasing it, and resetting the repository, removes everything.
     repository
         .release(revision)
         .and(repository.collect_garbage())
         .and(repository.verify())
         .expect("emptied");
-    repository
-        .hold(layer_of(repository, &[("a", "a")]))
-        .and(repository.reset())
-        .expect("thrown away");
+    repository.hold(layer_of(repository, &[("a", "a")])).and(repository.reset()).expect("reset");
     assert_eq!(
         (repository.held(), repository.read(a)),
         (Ok([].into()), Err(RepositoryError::Missing(a)))
@@ -135,7 +139,7 @@ fn the_first_layer_wins_with_its_mode(repository: &SharedRepository, _: &SharedR
         Root { files, modes: Some(store(repository, &private(&paths).to_object())) },
     );
 
-    let revision = overlay(&**repository, &[first, second.expect("made")]).expect("made");
+    let revision = overlay(&**repository, &[first, second.expect("stored")]).expect("merged");
     assert_eq!(
         file_contents(repository, revision),
         ["file=1", "folder/a=1", "own/deep/a=2", "web/a=1", "web/b=2"]
@@ -152,7 +156,10 @@ fn a_large_file_is_copied_and_not_read(repository: &SharedRepository, _: &Shared
     assert!(copy == file.content);
 }
 
+/// Checks that validation refuses hand-made git trees that exceed a limit or have a forbidden
+/// entry. A layer is a commit with one source's files and an optional list of their modes.
 fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository) {
+    // `dir` stores a directory that lists `entry` under each name. `check` validates a tree.
     let dir = |names: &[String], entry| {
         let tree = Tree { entries: names.iter().map(|name| (name.clone(), entry)).collect() };
         Entry { kind: EntryKind::Directory, id: store(repository, &tree.to_object()) }
@@ -184,6 +191,7 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
         assert_refused(check(nested(&[name.into()], 1)), expected);
     }
 
+    // A symlink is not allowed in a stored tree.
     assert_refused(
         check(dir(&["link".into()], Entry { kind: EntryKind::Link, ..file })),
         "link: a file is malformed",
@@ -199,6 +207,8 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
     );
 }
 
+/// Checks that directories which an import reads only to resolve symlinks also count towards its
+/// limit of 16 MiB.
 fn directories_read_through_links_are_charged_to_the_budget(
     repository: &SharedRepository,
     _: &SharedRepository,

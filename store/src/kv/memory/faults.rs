@@ -36,13 +36,13 @@ impl Drop for HangGuard {
 }
 
 impl MemoryEngine {
-    /// Blocks every sync of an instance on this disk until the returned guard is dropped.
+    /// Blocks every sync of a database on this simulated disk until the returned guard is dropped.
     pub fn hang(&self) -> HangGuard {
         self.hang_switch.set(true);
         HangGuard(Arc::clone(&self.hang_switch))
     }
 
-    /// Simulates a power cut. Data that was not durable is lost, all instances are closed, and
+    /// Simulates a power cut. Data that was not durable is lost, all databases are closed, and
     /// handles opened before the crash fail from now on.
     pub fn crash(&self) {
         self.crash_torn(&mut |_| 0);
@@ -50,8 +50,8 @@ impl MemoryEngine {
 
     /// Simulates a power cut in which a prefix of the unsynced data survives.
     ///
-    /// `keep` is called with the number of unsynced batches of each instance, and with the number
-    /// of unsynced bytes appended to each file. It returns how many of them survive.
+    /// `keep` is called with the number of unsynced write batches of each database, and with the
+    /// number of unsynced bytes appended to each file. It returns how many of them survive.
     pub fn crash_torn(&self, keep: &mut dyn FnMut(usize) -> usize) {
         let mut disk = self.disk.lock();
         disk.boot += 1;
@@ -89,7 +89,8 @@ impl MemoryEngine {
             true
         });
 
-        // Undo the renames whose directory was not synced, newest first.
+        // Undo the renames whose directory was not synced, newest first. `before` is the file that
+        // had this path before, if any.
         for (path, before) in std::mem::take(&mut disk.unsynced_names).into_iter().rev() {
             match before {
                 Some(file) => drop(disk.files.insert(path, file)),
@@ -111,9 +112,9 @@ impl MemoryEngine {
         let mut disk = self.disk.lock();
         let Some(instance) = disk.instances.get_mut(dir) else { return false };
         let entries = instance.durable.keys().rev().filter(|(table, _)| *table == Table::Log);
-        let found = entries.map(|(_, key)| key.clone()).nth(back);
-        let is_found = found.is_some();
-        instance.corrupt_key = found.or(instance.corrupt_key.take());
+        let entry_key = entries.map(|(_, key)| key.clone()).nth(back);
+        let is_found = entry_key.is_some();
+        instance.corrupt_key = entry_key.or(instance.corrupt_key.take());
         is_found
     }
 
@@ -218,7 +219,7 @@ mod tests {
             );
 
             let piece = engine.read_file(&dir.join("piece"), 0, 9).unwrap_or_default();
-            assert_eq!(piece, b"abc"[..kept], "bytes of a file, too");
+            assert_eq!(piece, b"abc"[..kept], "the file keeps a prefix of its bytes");
         }
     }
 
@@ -234,8 +235,8 @@ mod tests {
         let _bug = saltern_wire::testing::planted::choose(Some(
             saltern_wire::testing::planted::Planted::DefaultWalRecovery,
         ));
-        let reopened = engine.open_log(&dir).expect("the default recovery says nothing");
-        assert_eq!(stored_indexes(reopened.as_ref()), [1, 2], "and drops what was behind it");
+        let reopened = engine.open_log(&dir).expect("the default recovery reports no error");
+        assert_eq!(stored_indexes(reopened.as_ref()), [1, 2], "entries 3 and 4 are dropped");
     }
 
     #[test]

@@ -58,7 +58,7 @@ struct Disk {
     files: BTreeMap<PathBuf, File>,
     dirs: BTreeSet<PathBuf>,
     /// The undo list for renames whose directory was not synced. Each item is a path and the file
-    /// that was there before, if any. A crash restores these files.
+    /// that was there before, if any. A simulated crash restores these files.
     unsynced_names: Vec<(PathBuf, Option<File>)>,
     /// The injected error with which writes fail, if any.
     write_error: Option<io::ErrorKind>,
@@ -69,9 +69,9 @@ struct Disk {
 struct Instance {
     visible: Rows,
     durable: Rows,
-    /// The keys whose rows may differ between `visible` and `durable`.
+    /// The row keys whose values may differ between `visible` and `durable`.
     dirty: BTreeSet<(Table, Vec<u8>)>,
-    /// The batches that are not yet durable, oldest first.
+    /// The write batches that are not yet durable, oldest first.
     unsynced: Vec<Batch>,
     /// The key of the log entry that has an injected bit flip, if any.
     corrupt_key: Option<Vec<u8>>,
@@ -86,7 +86,7 @@ struct File {
     durable: Option<Vec<u8>>,
 }
 
-/// A handle to an open instance on a simulated disk.
+/// A handle to an open key-value database on a simulated disk.
 struct MemoryKv {
     disk: Arc<Mutex<Disk>>,
     hang_switch: Arc<HangSwitch>,
@@ -101,7 +101,9 @@ impl MemoryEngine {
         Self::default()
     }
 
-    /// Opens the instance in `dir`, creating it if necessary.
+    /// Opens the simulated database in `dir`, creating it if necessary.
+    ///
+    /// Fails if it is already open, or if its log or checkpoint is corrupt.
     fn open(&self, dir: &Path, kind: InstanceKind) -> Result<Arc<dyn Kv>, StoreError> {
         let mut disk = self.disk.lock();
         let boot = disk.boot;
@@ -134,8 +136,8 @@ impl MemoryEngine {
                 ));
             }
 
-            // The planted bug imitates RocksDB's default recovery, which silently drops the damaged
-            // entry and all later ones.
+            // A bug that tests can switch on imitates RocksDB's default recovery, which silently
+            // drops the damaged entry and all later ones.
             instance.corrupt_key = None;
             instance.apply(Op::DeleteRange(Table::Log, corrupt_key, vec![u8::MAX]));
             instance.persist();
@@ -206,6 +208,8 @@ fn decode_checkpoint(dir: &Path, mut bytes: &[u8]) -> Result<Rows, StoreError> {
     };
 
     let mut rows = Rows::new();
+
+    // Each row is three fields: the table's name, the key and the value.
     while let Some(name) = next_field()? {
         let key = next_field()?.ok_or_else(truncated)?;
         let value = next_field()?.ok_or_else(truncated)?;
@@ -265,17 +269,17 @@ impl Instance {
         }
     }
 
-    /// Returns the next page of a scan: up to [`VISIT_ROWS`] rows of `span`, in the order
+    /// Returns the next page of a scan: up to [`VISIT_ROWS`] rows of `range`, in the order
     /// `direction`. `after` is the last key of the previous page, if there was one.
     fn page(
         &self,
         table: Table,
-        span: &KeyRange,
+        range: &KeyRange,
         direction: Direction,
         after: Option<&[u8]>,
     ) -> Vec<super::Row> {
-        let mut low = Bound::Included((table, span.start.clone()));
-        let mut high = match &span.end {
+        let mut low = Bound::Included((table, range.start.clone()));
+        let mut high = match &range.end {
             Some(end) => Bound::Excluded((table, end.clone())),
             None => Bound::Unbounded,
         };
@@ -316,8 +320,10 @@ impl Instance {
 }
 
 impl MemoryKv {
-    /// Runs `work`, which writes to the instance. Fails if a write error has been injected, if the
-    /// machine has crashed since the instance was opened, or if the instance was removed.
+    /// Runs `work`, which writes to the simulated database. `doing` names the operation in errors.
+    ///
+    /// Fails if a write error has been injected, if the disk has crashed since the database was
+    /// opened, or if the database was removed.
     fn write_instance<T>(
         &self,
         doing: &'static str,
@@ -330,8 +336,9 @@ impl MemoryKv {
         }
     }
 
-    /// Runs `work` on the instance. Fails if the machine has crashed since the instance was opened,
-    /// or if the instance was removed.
+    /// Runs `work` on the simulated database. `doing` names the operation in errors.
+    ///
+    /// Fails if the disk has crashed since the database was opened, or if the database was removed.
     fn with_instance<T>(
         &self,
         doing: &'static str,
@@ -356,8 +363,9 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
-    /// Runs `work` on the file. Fails if the machine has crashed since the file was opened, or if
-    /// the file was removed.
+    /// Runs `work` on the simulated file. `doing` names the operation in errors.
+    ///
+    /// Fails if the disk has crashed since the file was opened, or if the file was removed.
     fn with_file<T>(
         &self,
         doing: &'static str,
@@ -404,7 +412,7 @@ impl Drop for MemoryKv {
     }
 }
 
-/// A read-only copy of an instance's rows, taken when the instance was opened read-only.
+/// A copy of a simulated database's rows, taken when the database was opened read-only.
 struct ReadOnlyKv {
     instance: Instance,
     path: PathBuf,
@@ -424,11 +432,11 @@ impl Kv for ReadOnlyKv {
     fn visit(
         &self,
         table: Table,
-        span: &KeyRange,
+        range: &KeyRange,
         direction: Direction,
         visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
-        visit_pages(|after| Ok(self.instance.page(table, span, direction, after)), visit)
+        visit_pages(|after| Ok(self.instance.page(table, range, direction, after)), visit)
     }
 
     fn write(&self, _batch: Batch) -> Result<(), StoreError> {
@@ -488,12 +496,12 @@ impl Kv for MemoryKv {
     fn visit(
         &self,
         table: Table,
-        span: &KeyRange,
+        range: &KeyRange,
         direction: Direction,
         visit: RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         let page = |after: Option<&[u8]>| {
-            self.with_instance("reading", |instance| instance.page(table, span, direction, after))
+            self.with_instance("reading", |instance| instance.page(table, range, direction, after))
         };
         visit_pages(page, visit)
     }

@@ -14,8 +14,9 @@ struct TreeLabel {
     tree: &'static str,
 }
 
-/// Registers, for each tree, the usable and missing revisions, the bytes fetched from other
-/// masters, and the resets of corrupt repositories.
+/// Registers, for the file tree and the pillar tree, the revisions that jobs may use and those
+/// missing on this master, the bytes fetched from other masters, and the resets of corrupt
+/// repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let [usable, missing]: [Family<TreeLabel, Gauge>; 2] = Default::default();
     let [fetched, resets]: [Family<TreeLabel, Counter>; 2] = Default::default();

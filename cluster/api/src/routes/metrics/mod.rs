@@ -175,6 +175,8 @@ fn register_raft(registry: &mut Registry, api: &Api) {
         status.applied,
     );
 
+    // The feature level decides which newer features the cluster may use during and after an
+    // upgrade.
     register_gauge(
         registry,
         "feature_level",

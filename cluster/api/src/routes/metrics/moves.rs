@@ -13,10 +13,13 @@ struct MoveReasonLabel {
     reason: &'static str,
 }
 
-/// Registers the metrics of standby sessions and of minions that moved to this master.
+/// Registers the metrics of minions that moved to this master, and of standby sessions, which
+/// minions of other masters keep open here for failover.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "Standby sessions of minions whose primary session is on another master";
     register_gauge(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
+
+    // The fan-out is the socket that publishes a job to all minions at once.
     let help = "Minions that cannot reach this master's fan-out and receive all jobs over \
                 their sessions";
     register_gauge(

@@ -23,7 +23,8 @@ struct QueueLabel {
     queue: &'static str,
 }
 
-/// The metric label for a proposal lane: control or bulk.
+/// The metric label for the queue (lane) through which a Raft proposal is admitted: `control` or
+/// `bulk`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct LaneLabel {
     lane: &'static str,
@@ -97,6 +98,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         counts.attached,
     );
 
+    // A standby session is a spare that a minion of another master keeps here for failover.
     let unaccepted = counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
     register_gauge(
         registry,
@@ -107,7 +109,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     register_attach_queue(registry, api);
 
-    // Data from minions that is not in the log yet, and the credit that limits it.
+    // Data from minions that is not in the log yet, and the credit that limits it. Credit is the
+    // number of bytes that the master allows a minion to send.
     let inbox_bytes = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
     registry.register_with_unit(
         "inbox_queued",
@@ -122,7 +125,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let help = "Minions waiting for credit to send their outbox data";
     register_gauge(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
 
-    // Proposals in flight, and the databases that they are written to.
+    // Proposals in flight, and the databases that they are written to. Control commands and bulk
+    // data have separate limits, called lanes.
     let (control, bulk) = api.consensus.lane_usage();
     let proposals: Family<LaneLabel, Gauge> = Family::default();
     for (lane, in_flight) in [("control", control), ("bulk", bulk)] {
@@ -136,6 +140,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
     register_databases(registry, api);
 
+    // The proxy stands in front of the minion ports and speaks ZMTP, the wire protocol of ZeroMQ.
     if let Some(proxy) = &api.proxy {
         let events: Family<EventLabel, Counter> = Family::default();
         for (event, value) in proxy.counters.snapshot() {

@@ -11,7 +11,10 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// Registers the round-trip times to the other masters, Raft's heartbeat interval, and whether the
-/// cluster's timing profile fits. Registers nothing if this master has no master list yet.
+/// cluster's timing profile fits those times. A timing profile is a preset of Raft timeouts: `lan`,
+/// `metro` or `geo`.
+///
+/// Registers nothing if this master has no master list yet.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let Some(master_list) = api.master_list() else { return };
 

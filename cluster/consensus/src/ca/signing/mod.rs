@@ -40,9 +40,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The pause between two attempts to obtain a CA signature.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The delay before contacting a signer, for each attempt that it has caused to fail. It exceeds
-/// the longest round trip between masters, so that other holders respond first. The signer is still
-/// contacted, because its fault may be temporary and the other holders may be offline.
+/// The extra delay before a master is asked to help sign with the CA's key, for each earlier
+/// attempt that it has caused to fail.
+///
+/// It exceeds the longest round trip between masters, so that other shareholders respond first. The
+/// master is still asked, because its fault may be temporary and the others may be offline.
 const DELAY_PER_FAILURE: Duration = Duration::from_millis(300);
 
 /// Returns the replicated record of which masters hold shares of the CA's key.
@@ -53,8 +55,9 @@ pub fn custody(consensus: &Consensus) -> Result<Custody, CaError> {
     held.ok_or(CaError::NoCluster)
 }
 
-/// Performs this master's first signing round for the master `requester`. Generates and stores
-/// one-time nonces, and returns the commitment to them.
+/// Performs this master's first round of a threshold signature with the CA's key, which the master
+/// `requester` coordinates. Generates and stores one-time nonces, and returns the commitment to
+/// them.
 ///
 /// Fails if the cluster is not bootstrapped or this master has no usable share of the CA key.
 pub fn begin_signature(
@@ -67,9 +70,9 @@ pub fn begin_signature(
     Ok(BeginSignatureReply { number, commitment })
 }
 
-/// Performs this master's second signing round for the master `requester`, and returns the partial
-/// signature. The message to sign is derived from this master's own tables, after catching up with
-/// the log.
+/// Performs this master's second round of a threshold signature with the CA's key, which the master
+/// `requester` coordinates. Returns the partial signature. The message to sign is derived from this
+/// master's own tables, after catching up with the log.
 ///
 /// Fails with `Rejected` if `requester` did not begin this signature here. Also fails if there is
 /// no quorum, if the tables do not justify the signature, or if this master has no usable share.
@@ -88,9 +91,9 @@ pub async fn finish_signature(
     let key = ca_public_key(consensus.tables())?;
     let share = consensus.signer().share(custody.holders.number)?;
     let FinishSignatureRequest { commitments, .. } = finish;
-    let ceremony =
+    let round =
         SigningRound { key: &key, holders: &custody.holders, commitments, message: &message };
-    Ok(ceremony.sign(&share, consensus.id(), nonces)?)
+    Ok(round.sign(&share, consensus.id(), nonces)?)
 }
 
 /// Obtains a CA signature for `subject` from a majority of the masters, retrying for up to five
@@ -147,7 +150,8 @@ struct Coordinator<'a> {
 }
 
 impl Coordinator<'_> {
-    /// Runs both signing rounds once and returns the signature of `message`.
+    /// Runs both rounds of the threshold signing protocol once, and returns the CA's signature of
+    /// `message`. `key` is the CA's public key.
     ///
     /// Fails with a description of the problem. A signer that fails in round two is recorded, so
     /// that the next attempt prefers others.
@@ -157,12 +161,14 @@ impl Coordinator<'_> {
         holders: &Holders,
         message: &[u8],
     ) -> Result<Signature, String> {
+        // Round one: choose signers among the `holders` of shares of the CA key, and collect their
+        // nonce commitments.
         let signers = self.choose_signers(holders).await?;
         let commitments: BTreeMap<_, _> =
             signers.iter().map(|(signer, reply)| (*signer, reply.commitment)).collect();
 
-        // Request a partial signature from every signer, passing along the commitments of all of
-        // them.
+        // Round two: request a partial signature from every signer, passing along the commitments
+        // of all of them.
         let requests = signers.iter().map(|(signer, reply)| {
             let finish = FinishSignatureRequest {
                 number: reply.number,
@@ -178,9 +184,9 @@ impl Coordinator<'_> {
         for (signer, result) in signers.keys().zip(results) {
             match result {
                 Ok(part) => _ = parts.insert(*signer, part),
-                Err(cause) => {
+                Err(reason) => {
                     *self.failures.entry(*signer).or_default() += 1;
-                    errors.push(format!("master {signer}: {cause}"));
+                    errors.push(format!("master {signer}: {reason}"));
                 }
             }
         }
@@ -233,7 +239,9 @@ impl Coordinator<'_> {
         Err(format!("{responded} of {total} holders answer and {threshold} are needed ({reasons})"))
     }
 
-    /// Requests a nonce commitment from `holder`, after a delay that grows with its past failures.
+    /// Starts the first round of a threshold signature on `holder`, and returns its nonce
+    /// commitment. The request is delayed if `holder` caused earlier attempts to fail, so that
+    /// others respond first.
     async fn begin(&self, holder: MasterId) -> (MasterId, Result<BeginSignatureReply, String>) {
         if let Some(failures) = self.failures.get(&holder) {
             tokio::time::sleep(DELAY_PER_FAILURE * *failures).await;

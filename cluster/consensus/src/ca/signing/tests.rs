@@ -56,7 +56,7 @@ impl SigningRounds for ThreeHolders {
         } else if self.fault == Fault::MalformedCommitment {
             let zero = [0; 32];
             commitment = serde_json::from_value(json!({"hiding": zero, "binding": zero}))
-                .expect("its shape");
+                .expect("the JSON has the shape of a commitment");
         }
         Ok(BeginSignatureReply { number: 1, commitment })
     }
@@ -74,13 +74,13 @@ impl SigningRounds for ThreeHolders {
         let message = if signer == FAULTY { b"another".as_slice() } else { MESSAGE };
         let nonces = self.nonces.lock().remove(&signer).expect("begun");
 
-        let ceremony = SigningRound {
+        let round = SigningRound {
             key: &self.key,
             holders: &self.holders,
             commitments: &finish.commitments,
             message,
         };
-        ceremony.sign(&self.shares[&signer], signer, nonces).map_err(|error| error.to_string())
+        round.sign(&self.shares[&signer], signer, nonces).map_err(|error| error.to_string())
     }
 }
 

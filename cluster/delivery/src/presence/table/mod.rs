@@ -1,10 +1,10 @@
 //! The presence logic, without I/O: one master's view of which minion is attached where, and the
 //! updates that it still has to send to its peers.
 //!
-//! A *seat* is the record of one minion's session at one master. It belongs to the master that
-//! reported it, and an update from a master changes only that master's seats. A delta is accepted
-//! only if it directly follows the previous update. Otherwise the receiver requests a full list, so
-//! a lost message never leaves a stale seat behind. The monotonic time is passed in as `now`.
+//! Each record of a minion's session belongs to the master that reported it, and an update from a
+//! master changes only that master's records. A delta is accepted only if it directly follows the
+//! previous update. Otherwise the receiver requests a full list, so a lost message never leaves a
+//! stale session behind. The monotonic time is passed in as `now`.
 //!
 //! Departures are remembered only for accepted minions. [`PresenceTable::forget`] drops the others.
 
@@ -47,7 +47,8 @@ pub struct MinionPresence {
     pub round_trip_us: Option<u64>,
     /// The problem that the minion reports with its data directory, if any.
     pub trouble: Option<String>,
-    /// The reason why the minion cannot reach its master's fan-out socket, if it reports one.
+    /// The reason why the minion cannot reach its master's broadcast (fan-out) socket, if it
+    /// reports one.
     pub fanout_error: Option<String>,
     /// The reason why the minion's kernel rejects the configured `tcp_congestion`, if it does.
     pub congestion_refusal: Option<String>,
@@ -55,7 +56,7 @@ pub struct MinionPresence {
     pub progress: Option<(saltern_wire::JobId, String)>,
 }
 
-/// The share of the cluster's masters for which presence data is up to date.
+/// The share of the cluster's masters whose lists of connected minions are up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Coverage {
     /// The number of masters whose sessions are currently known, including this one.
@@ -139,7 +140,8 @@ struct Peer {
     last_update_at: Duration,
     /// Whether any update was ever received from the peer.
     has_reported: bool,
-    /// The boot id and the sequence number of the last update that was accepted from the peer.
+    /// The boot id (a random id of the peer's process) and the sequence number of the last update
+    /// that was accepted from the peer.
     last_accepted: Option<(u64, u64)>,
     /// The sessions of the minions that are attached to the peer.
     seats: BTreeMap<MinionId, AttachedMinion>,
@@ -203,12 +205,12 @@ impl PresenceTable {
 
     /// Sets the rate and burst at which this master can accept more minions. Peers receive the
     /// values with the next update.
-    pub fn set_attach_capacity(&mut self, room: AttachCapacity) {
-        self.attach_capacity = room;
+    pub fn set_attach_capacity(&mut self, capacity: AttachCapacity) {
+        self.attach_capacity = capacity;
     }
 
-    /// Records why this master's kernel refuses the configured `tcp_congestion`. The others get it
-    /// with the next message.
+    /// Records why this master's kernel refuses the configured `tcp_congestion`. The other masters
+    /// receive the reason with the next presence update.
     pub fn set_congestion_refusal(&mut self, refusal: Option<String>) {
         self.congestion_refusal = refusal;
     }
@@ -238,11 +240,11 @@ impl PresenceTable {
 
     /// Records that a minion has attached to this master, and returns the resulting change in the
     /// cluster's presence.
-    pub fn attach(&mut self, seat: AttachedMinion) -> PresenceChange {
-        let minion = seat.minion.clone();
+    pub fn attach(&mut self, session: AttachedMinion) -> PresenceChange {
+        let minion = session.minion.clone();
         let from = self.master_of(&minion);
         self.departures.remove(&minion);
-        self.seats.insert(minion.clone(), seat);
+        self.seats.insert(minion.clone(), session);
         self.mark_changed(&minion);
         let mut change = PresenceChange::default();
         change.note(minion, from, Some(self.own));
@@ -263,9 +265,9 @@ impl PresenceTable {
     /// Records the round-trip time, in microseconds, that an attached minion measured. The value is
     /// stored and sent to peers only if it differs significantly from the previous one.
     pub fn note_round_trip(&mut self, minion: &MinionId, round_trip_us: u64) {
-        let Some(seat) = self.seats.get_mut(minion) else { return };
-        if seat.round_trip_us.is_none_or(|before| round_trip_changed(before, round_trip_us)) {
-            seat.round_trip_us = Some(round_trip_us);
+        let Some(session) = self.seats.get_mut(minion) else { return };
+        if session.round_trip_us.is_none_or(|before| round_trip_changed(before, round_trip_us)) {
+            session.round_trip_us = Some(round_trip_us);
             self.mark_changed(minion);
         }
     }
@@ -273,10 +275,11 @@ impl PresenceTable {
     /// Stores the status that an attached minion's agent reports. Returns whether the status
     /// changed, which is `false` if the minion is not attached to this master.
     pub fn note_agent(&mut self, minion: &MinionId, agent: &AgentReport) -> bool {
-        let Some(seat) = self.seats.get_mut(minion).filter(|seat| seat.agent != *agent) else {
+        let Some(session) = self.seats.get_mut(minion).filter(|session| session.agent != *agent)
+        else {
             return false;
         };
-        seat.agent = agent.clone();
+        session.agent = agent.clone();
         self.mark_changed(minion);
         true
     }
@@ -306,7 +309,8 @@ impl PresenceTable {
         peer.attach_capacity = update.room;
         peer.congestion_refusal = update.congestion_refusal;
 
-        // A delta is valid only directly after the previous update from the same boot.
+        // An update is either a full list (`whole`) or a delta. A delta is valid only directly
+        // after the previous update from the same run of the sender (`boot`).
         let is_in_sequence = peer
             .last_accepted
             .is_some_and(|(boot, last)| boot == update.boot && update.sequence == last + 1);
@@ -322,24 +326,24 @@ impl PresenceTable {
         let mut departures = update.departed;
         if update.whole {
             let listed: BTreeSet<&MinionId> =
-                update.attached.iter().map(|seat| &seat.minion).collect();
-            let latest = update.attached.iter().map(|seat| seat.since).max().unwrap_or_default();
-            let unlisted = peer.seats.values().filter(|seat| !listed.contains(&seat.minion));
-            departures.extend(
-                unlisted.map(|seat| Departure {
-                    minion: seat.minion.clone(),
-                    at: seat.since.max(latest),
-                }),
-            );
+                update.attached.iter().map(|session| &session.minion).collect();
+            let latest =
+                update.attached.iter().map(|session| session.since).max().unwrap_or_default();
+            let unlisted = peer.seats.values().filter(|session| !listed.contains(&session.minion));
+            departures.extend(unlisted.map(|session| Departure {
+                minion: session.minion.clone(),
+                at: session.since.max(latest),
+            }));
         }
 
-        // Add the new and changed sessions, and then remove the ended ones.
-        for seat in update.attached {
-            let minion = seat.minion.clone();
+        // Add the new and changed sessions to those known at the peer (its `seats`), and then
+        // remove the ended ones.
+        for session in update.attached {
+            let minion = session.minion.clone();
             let before = self.master_of(&minion);
             self.departures.remove(&minion);
             if let Some(peer) = self.peers.get_mut(&from) {
-                peer.seats.insert(minion.clone(), seat);
+                peer.seats.insert(minion.clone(), session);
             }
 
             let after = self.master_of(&minion);
@@ -363,33 +367,35 @@ impl PresenceTable {
     /// [`PresenceTable::handle_ack`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
-        let gone = &self.departures;
-        let seats = &self.seats;
-        let owed = &mut self.peers.get_mut(&to)?.outgoing;
-        owed.sequence += 1;
+        let departures = &self.departures;
+        let sessions = &self.seats;
+        let outgoing = &mut self.peers.get_mut(&to)?.outgoing;
+        outgoing.sequence += 1;
 
         // A peer that is out of sync gets all sessions, and any other only the changed ones.
-        let whole = !owed.synced;
-        let changed = std::mem::take(&mut owed.changed);
-        let attached = if whole {
-            seats.values().cloned().collect()
+        let is_full_list = !outgoing.synced;
+        let changed = std::mem::take(&mut outgoing.changed);
+        let attached = if is_full_list {
+            sessions.values().cloned().collect()
         } else {
-            changed.iter().filter_map(|minion| seats.get(minion).cloned()).collect()
+            changed.iter().filter_map(|minion| sessions.get(minion).cloned()).collect()
         };
 
         // A changed minion that has no session here any more has departed.
-        let departed = changed.iter().filter(|minion| !seats.contains_key(minion)).map(|minion| {
-            let at = gone.get(minion).map(|(_, at)| *at).unwrap_or_default();
-            Departure { minion: minion.clone(), at }
-        });
+        let departed =
+            changed.iter().filter(|minion| !sessions.contains_key(minion)).map(|minion| {
+                let at = departures.get(minion).map(|(_, at)| *at).unwrap_or_default();
+                Departure { minion: minion.clone(), at }
+            });
 
+        // The update also says how many more minions can attach here (`room`).
         let departed = departed.collect();
         let room = self.attach_capacity;
         let congestion_refusal = self.congestion_refusal.clone();
         Some(PresenceUpdate {
             boot,
-            sequence: owed.sequence,
-            whole,
+            sequence: outgoing.sequence,
+            whole: is_full_list,
             attached,
             departed,
             room,
@@ -461,37 +467,38 @@ impl PresenceTable {
     /// status is unknown if the minion is, or could be, attached to a master that recently fell
     /// silent.
     pub fn where_is(&self, minion: &MinionId, now: Duration) -> MinionPresence {
-        let from_seat = |presence, master, seat: &AttachedMinion| MinionPresence {
+        let from_session = |presence, master, session: &AttachedMinion| MinionPresence {
             presence,
             master: Some(master),
-            since: Some(seat.since),
-            version: Some(seat.version.clone()),
-            round_trip_us: seat.round_trip_us,
-            trouble: seat.agent.trouble.clone(),
-            fanout_error: seat.agent.fanout_error.clone(),
-            congestion_refusal: seat.agent.congestion_refusal.clone(),
-            progress: seat.agent.progress.clone(),
+            since: Some(session.since),
+            version: Some(session.version.clone()),
+            round_trip_us: session.round_trip_us,
+            trouble: session.agent.trouble.clone(),
+            fanout_error: session.agent.fanout_error.clone(),
+            congestion_refusal: session.agent.congestion_refusal.clone(),
+            progress: session.agent.progress.clone(),
         };
 
-        if let Some(seat) = self.seats.get(minion) {
-            return from_seat(Presentness::Connected, self.own, seat);
+        // `seats` holds the minion sessions of a master. Look at this master's own first.
+        if let Some(session) = self.seats.get(minion) {
+            return from_session(Presentness::Connected, self.own, session);
         }
 
         // Prefer the newest session at a responsive peer to any session at a silent one.
-        let peer_seats = self
+        let peer_sessions = self
             .peers
             .iter()
-            .filter_map(|(id, peer)| peer.seats.get(minion).map(|seat| (*id, peer, seat)));
-        let attach_time = |(_, _, seat): &(MasterId, &Peer, &AttachedMinion)| seat.since;
-        let responsive = peer_seats
+            .filter_map(|(id, peer)| peer.seats.get(minion).map(|session| (*id, peer, session)));
+        let attach_time = |(_, _, session): &(MasterId, &Peer, &AttachedMinion)| session.since;
+        let responsive = peer_sessions
             .clone()
             .filter(|(_, peer, _)| has_recent_update(peer, now))
             .max_by_key(attach_time);
-        if let Some((id, _, seat)) = responsive {
-            return from_seat(Presentness::Connected, id, seat);
+        if let Some((id, _, session)) = responsive {
+            return from_session(Presentness::Connected, id, session);
         }
-        if let Some((id, _, seat)) = peer_seats.max_by_key(attach_time) {
-            return from_seat(Presentness::Unknown, id, seat);
+        if let Some((id, _, session)) = peer_sessions.max_by_key(attach_time) {
+            return from_session(Presentness::Unknown, id, session);
         }
 
         // No master has reported the minion. It could still be attached to a silent master, unless
@@ -504,7 +511,7 @@ impl PresenceTable {
         MinionPresence {
             presence: if unknown { Presentness::Unknown } else { Presentness::Disconnected },
             master: departure.map(|(master, _)| *master),
-            since: departure.map(|(_, from_seat)| *from_seat),
+            since: departure.map(|(_, departed_at)| *departed_at),
             version: None,
             round_trip_us: None,
             trouble: None,
@@ -530,9 +537,10 @@ impl PresenceTable {
     /// Returns the number of masters whose sessions are currently known, and the total number of
     /// masters. Both include this master.
     pub fn coverage(&self, now: Duration) -> Coverage {
-        let heard = self.peers.values().filter(|peer| has_recent_update(peer, now)).count();
+        let responsive_peers =
+            self.peers.values().filter(|peer| has_recent_update(peer, now)).count();
         let count = |peers: usize| cast::saturating::<u32>(peers + 1);
-        Coverage { responsive: count(heard), all: count(self.peers.len()) }
+        Coverage { responsive: count(responsive_peers), all: count(self.peers.len()) }
     }
 
     /// Returns all minions that are attached to this master or to a responsive peer.
@@ -551,9 +559,9 @@ impl PresenceTable {
         if self.seats.contains_key(minion) {
             return Some(self.own);
         }
-        let seated =
+        let attached_peers =
             self.peers.iter().filter_map(|(id, peer)| Some((peer.seats.get(minion)?.since, *id)));
-        seated.max().map(|(_, id)| id)
+        attached_peers.max().map(|(_, id)| id)
     }
 
     /// Adds to `change` the effect of removing the session of `minion` at `master`. `before` is the

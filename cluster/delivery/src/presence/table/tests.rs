@@ -14,6 +14,7 @@ fn at(seconds: u64) -> LogicalTime {
     LogicalTime::from_unix_micros(seconds * 1_000_000)
 }
 
+/// Returns the session of the minion `name`, which attached at `since` seconds.
 fn seat(name: &str, since: u64) -> AttachedMinion {
     AttachedMinion {
         minion: minion(name),
@@ -74,16 +75,20 @@ fn assert_presence(
     now: Duration,
     expected: (Presentness, Option<u64>, Option<u64>),
 ) {
-    let found = table.where_is(&minion(name), now);
+    let actual = table.where_is(&minion(name), now);
     let expected = (expected.0, expected.1.map(MasterId), expected.2.map(at));
-    assert_eq!((found.presence, found.master, found.since), expected, "{name}");
+    assert_eq!((actual.presence, actual.master, actual.since), expected, "{name}");
 }
 
+/// Checks that master 2 learns which minions connect to and leave master 1. `seat(id, seconds)` is
+/// a session that began at that time, and `sync` delivers the updates of one master to the other.
 #[test]
 fn arrivals_and_departures_reach_the_other_master() {
     let [mut one, mut two] = tables();
     assert_eq!(arrived(&one.attach(seat("a", 5))).len(), 1);
 
+    // The expected tuples hold the status, the master's id, and the time of the last change in
+    // seconds.
     assert_presence(&two, "a", SECOND, (Unknown, None, None));
     assert_eq!(arrived(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
@@ -153,6 +158,8 @@ fn restarted_master_replaces_its_earlier_sessions() {
     assert_eq!(fresh.connected(3 * SECOND), BTreeSet::from([minion("b"), minion("c")]));
 }
 
+/// Checks how master 2 reports the minions of master 1 after master 1 stops sending updates.
+/// `seat(id, seconds)` is a session that began at that time.
 #[test]
 fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere() {
     let [mut one, mut two] = tables();
@@ -160,7 +167,8 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
     one.attach(seat("b", 1));
     sync(&mut one, &mut two, SECOND);
 
-    // Master 1 falls silent. Any minion might be attached to it.
+    // Master 1 falls silent. Any minion might be attached to it. The expected tuples hold the
+    // status, the master's id, and the time of the last change in seconds.
     let silent_at = SECOND + SILENT_AFTER;
     assert_presence(&two, "a", silent_at, (Unknown, Some(1), Some(1)));
     assert_presence(&two, "stranger", silent_at, (Unknown, None, None));
@@ -201,6 +209,8 @@ fn removed_minions_and_masters_are_forgotten() {
     assert!(one.poll_update(MasterId(2)).is_none());
 }
 
+/// Checks that merged changes of presence keep only each minion's first and last master. `None`
+/// means that the minion is not connected.
 #[test]
 fn successive_changes_merge_into_their_net_effect() {
     let mut all = PresenceChange::default();
@@ -227,10 +237,10 @@ fn successive_changes_merge_into_their_net_effect() {
     assert_eq!(
         all.arrived().collect::<Vec<_>>(),
         [(&minion("b"), MasterId(2))],
-        "who came and left again did neither"
+        "a minion that connected and disconnected again has not arrived"
     );
-    assert_eq!(lost(&all), BTreeSet::new(), "who left and came back did neither");
-    assert_eq!(moved(&all), [(minion("f"), 1, 2)], "who left and came back elsewhere moved");
+    assert_eq!(lost(&all), BTreeSet::new(), "a minion that reconnected is not lost");
+    assert_eq!(moved(&all), [(minion("f"), 1, 2)], "reconnecting elsewhere is a move");
 }
 
 #[test]

@@ -28,8 +28,8 @@ use std::time::Duration;
 /// default settings, an unresponsive minion ends up with one offer every sixteen seconds.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// The divisor of the re-offer delay that gives a job's quiet period. If no minion accepts the job
-/// for that long, the remaining minions are offered it again.
+/// The divisor that gives a job's quiet period: if no minion accepts the job for the re-offer delay
+/// divided by this, the job is offered again to the remaining minions.
 const QUIET_PERIOD_DIVISOR: u32 = 2;
 
 /// The longest time, in multiples of the re-offer delay, for which repeating an offer is postponed
@@ -51,8 +51,8 @@ struct UnacceptedJob {
     due: Duration,
     /// The number of times that the job was offered again to all attached minions that wait for it.
     rounds: u32,
-    /// The ordinal at which to resume if a round ran out of offers midway through this job, or else
-    /// 0.
+    /// The number of the minion at which to resume, if the last pass reached its limit of offers
+    /// midway through this job. Otherwise 0.
     resume_from: u32,
     /// The monotonic time at which a minion last accepted or finished the job.
     last_settled_at: Option<Duration>,
@@ -157,8 +157,9 @@ impl Ledger {
         }
     }
 
-    /// Adds `minions`, which were just released to run a batch job, to those that must accept it.
-    /// The caller makes the first offer, and the ledger schedules a repeat no later than `due`.
+    /// Adds `minions`, whose turn in a batch job has just come, to those that must accept the job.
+    /// The caller makes the first offer, and a repeat is scheduled no later than the monotonic time
+    /// `due`. `opened` and `expires` are the job's start and expiry.
     pub fn release(
         &mut self,
         jid: JobId,
@@ -202,7 +203,11 @@ impl Ledger {
     }
 
     /// Returns the jobs that some of the `attached` minions have left unaccepted for too long, most
-    /// overdue first, and schedules their next offers. Stays within the limits of `round`.
+    /// overdue first, and schedules their next offers. An offer sends a job to a minion.
+    ///
+    /// `round` holds the limits for this call, the monotonic time (`now`) and the cluster's time
+    /// (`time`). A job's `resume_from` is the first minion that an earlier call could not serve, or
+    /// 0.
     pub fn poll_overdue(&mut self, attached: &RoaringBitmap, round: &OfferRound) -> Vec<DueOffer> {
         let mut due = Vec::new();
         let mut offers_left = round.offers_max;
@@ -279,6 +284,9 @@ impl Ledger {
         let mut unfinished: BTreeMap<Option<JobId>, RoaringBitmap> = BTreeMap::new();
         let mut offers_left = round.offers_max;
         let mut jobs_left = round.jobs_max;
+
+        // `newcomers` groups the minions by the last job that was examined for them. `None` means
+        // that they start at the first job.
         while let Some((resume_after, group)) = self.newcomers.pop_last() {
             let group = group & attached;
             if group.is_empty() {
@@ -354,8 +362,9 @@ pub enum Route {
 /// cheaper.
 const FANOUT_MIN: u64 = 16;
 
-/// The share of attached minions that a job must exceed to be broadcast, as one in this many.
-/// Measurements show that sessions are cheaper below that share.
+/// The reciprocal of the share of attached minions that a job must exceed to be broadcast: 5 means
+/// more than a fifth. Measurements show that sending through each session is cheaper below that
+/// share.
 const FANOUT_SHARE: u64 = 5;
 
 /// Chooses whether to broadcast a job that targets `targeted` of the `attached` accepted minions on

@@ -16,8 +16,8 @@ fn set(numbers: &[u32]) -> RoaringBitmap {
     numbers.iter().collect()
 }
 
-/// Returns a round at `now` seconds without work limits. Its re-offer delay is two seconds, and job
-/// 1 gets no jitter.
+/// Returns the parameters for a pass over the unaccepted jobs at `now` seconds, without work
+/// limits. Its re-offer delay is two seconds, and job 1 gets no jitter.
 fn round(now: u32) -> OfferRound {
     OfferRound {
         time: at(1),
@@ -36,6 +36,8 @@ fn due(number: u64, minions: &[u32]) -> DueOffer {
 #[test]
 fn a_job_is_offered_again_until_it_is_accepted_or_over() {
     let mut ledger = Ledger::default();
+
+    // The arguments are the job, its waiting minions, its start, its expiry and the first repeat.
     ledger.open(jid(1), set(&[1, 2, 3]), at(1), at(1000), 2 * SECOND);
     let attached = set(&[2, 3, 9]);
     assert_eq!(ledger.poll_overdue(&attached, &round(1)), []);
@@ -49,17 +51,21 @@ fn a_job_is_offered_again_until_it_is_accepted_or_over() {
     assert_eq!(
         ledger.poll_overdue(&attached, &round(199)),
         [due(1, &[3])],
-        "the estimate was wrong"
+        "the job is offered again if it only seemed to have expired"
     );
 
     ledger.close(jid(1));
     assert!(ledger.is_empty() && ledger.schedule.is_empty());
 }
 
+/// Checks that the ledger, which tracks who has yet to accept a job, delays offering the job again
+/// while acceptances still arrive, but not forever. `settle` records an acceptance.
 #[test]
 fn repeated_offer_is_postponed_while_minions_are_accepting() {
     let mut ledger = Ledger::default();
     let all: RoaringBitmap = (1..100).collect();
+
+    // The arguments are the job, its waiting minions, its start, its expiry and the first repeat.
     ledger.open(jid(1), all.clone(), at(1), at(1000), 2 * SECOND);
 
     // Five minions accept, one every half second. The other 94 have missed the broadcast.
@@ -83,6 +89,7 @@ fn repeated_offer_is_postponed_while_minions_are_accepting() {
     // An endless trickle of acceptances postpones the offer by at most three re-offer delays (6 s).
     ledger.open(jid(2), all.clone(), at(1), at(1000), 22 * SECOND);
 
+    // From second 20 on, one more minion accepts every half second. Find the first repeated offer.
     let first_offer_at = (40..80_u32).map(|half_seconds| SECOND / 2 * half_seconds).find(|now| {
         ledger.settle(jid(2), Ordinal(u32::try_from(now.as_millis() / 500).expect("small")), *now);
         ledger
@@ -120,9 +127,9 @@ fn missed_batch_offer_is_repeated_while_more_minions_are_released() {
     assert_eq!(
         offer_times.first(),
         Some(&(8 * SECOND)),
-        "three patiences after it was due, no later: {offer_times:?}"
+        "the offer is postponed by at most three re-offer delays: {offer_times:?}"
     );
-    assert!(offer_times.len() >= 3, "and again until it answers: {offer_times:?}");
+    assert!(offer_times.len() >= 3, "the offer is repeated until it is accepted: {offer_times:?}");
 }
 
 #[test]
@@ -142,6 +149,8 @@ fn backoff_has_up_to_a_quarter_of_jitter() {
     assert!(waits.iter().all(|wait| (4 * SECOND..5 * SECOND).contains(wait)), "{waits:?}");
 }
 
+/// Checks that one poll (a round) offers jobs to at most `offers_max` minions, and that later
+/// rounds serve the rest without repeating any. `round(n)` is a round at second `n`.
 #[test]
 fn round_limits_its_offers_and_the_next_round_resumes() {
     let mut ledger = Ledger::default();
@@ -170,7 +179,7 @@ fn round_limits_its_offers_and_the_next_round_resumes() {
 
     assert_eq!(rounds, 10);
     assert!(
-        offered.len() == 3 && offered.values().all(|whom| *whom == all),
+        offered.len() == 3 && offered.values().all(|minions| *minions == all),
         "no minion was left out"
     );
 }
@@ -190,21 +199,23 @@ fn round_limits_the_jobs_it_examines_and_later_rounds_cover_the_rest() {
     }
 
     let bounded = OfferRound { jobs_max: 300, ..round(2) };
-    let found: Vec<usize> =
+    let offer_counts: Vec<usize> =
         (0..4).map(|_| ledger.poll_overdue(&set(&[1]), &bounded).len()).collect();
-    assert_eq!(found, [0, 0, 0, 1]);
+    assert_eq!(offer_counts, [0, 0, 0, 1]);
 }
 
+/// Checks that a newly attached minion is offered each of its open jobs once, oldest first, and at
+/// most `JOBS_AT_ONCE_MAX` in one poll (a round).
 #[test]
 fn a_new_minion_is_offered_every_open_job_once_in_order_and_not_all_at_once() {
     let mut ledger = Ledger::default();
-    let late = Duration::from_secs(1 << 20);
+    let distant_reoffer = Duration::from_secs(1 << 20);
 
     // Minions 7 and 8 are targeted by the even jobs, of which job 4 has expired.
     for number in 1..=500 {
         let minions = if number % 2 == 0 { set(&[7, 8, 9]) } else { set(&[9]) };
         let expires = if number == 4 { at(1) } else { at(1000) };
-        ledger.open(jid(number), minions, at(1), expires, late);
+        ledger.open(jid(number), minions, at(1), expires, distant_reoffer);
     }
 
     // Minion 7 attaches first, and minion 8 one round later.

@@ -11,16 +11,16 @@ use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The maximum credit in one grant, in bytes. This is the size limit of one call, which exceeds the
-/// largest part of a return.
+/// The maximum bytes of returns that one grant permits a minion to send. This is the size limit of
+/// one call, which exceeds the largest part of a return.
 const QUANTUM_BYTES: u64 = SESSION_MESSAGE_BYTES_MAX as u64;
 
-/// The time after which unused credit is reclaimed for other sessions. A slow connection needs this
-/// long to send one full grant. Returns that arrive later are limited only by the capacity of the
-/// inbox.
+/// The time after which a minion's unused credit (permission to send returns) is reclaimed for
+/// other sessions. A slow connection needs this long to send one full grant. Returns that arrive
+/// later are limited only by the capacity of the inbox.
 const UNUSED_MAX: Duration = Duration::from_secs(5);
 
-/// The credit of one session. All amounts are in bytes.
+/// One session's credit, which is its permission to send returns. All amounts are in bytes.
 #[derive(Debug, Default)]
 struct Account {
     /// The credit that was granted and has not been used yet.
@@ -60,8 +60,8 @@ impl CreditLedger {
         }
     }
 
-    /// Queues a request for `bytes` of credit, which replaces the session's earlier request. Any
-    /// unused credit of the session is freed.
+    /// Queues a request for credit (permission) to send `bytes` of returns, which replaces the
+    /// session's earlier request. Any unused credit of the session is freed.
     pub fn request(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
         self.outstanding -= std::mem::take(&mut account.unused);
@@ -72,8 +72,8 @@ impl CreditLedger {
         self.close_if_idle(session);
     }
 
-    /// Records that `session` has sent `bytes` of returns beyond its window. Bytes that exceed its
-    /// credit are counted too.
+    /// Records that `session` has sent `bytes` of returns that need credit (permission from this
+    /// master). Bytes that exceed its credit are counted too.
     pub fn spend(&mut self, session: SessionId, bytes: u64) {
         let account = self.accounts.entry(session).or_default();
         let covered = account.unused.min(bytes);
@@ -101,8 +101,8 @@ impl CreditLedger {
         }
     }
 
-    /// Reclaims expired credit, and then grants credit to waiting sessions in order, up to
-    /// `capacity` bytes in total.
+    /// Reclaims expired credit (permission to send returns), and then grants credit to waiting
+    /// sessions in order, up to `capacity` bytes in total.
     ///
     /// Returns each session that received credit, with the amount in bytes.
     pub fn poll(&mut self, now: Duration, capacity: u64) -> Vec<(SessionId, u64)> {
@@ -116,6 +116,8 @@ impl CreditLedger {
                 continue;
             };
 
+            // A session gets at most one quantum at a time. If that does not fit, later sessions
+            // wait too.
             let bytes = account.requested.min(QUANTUM_BYTES);
             if bytes > available {
                 break;
@@ -213,6 +215,9 @@ mod tests {
         assert_eq!((credits.outstanding(), credits.waiting()), (3 * MIB, 0));
     }
 
+    /// Checks that credit (the bytes of returns that a session may send) expires after five seconds
+    /// if it is not used. `spend` records that bytes have arrived, and `settle` that they have been
+    /// dealt with. The arguments of `poll` are the time and a limit on new grants.
     #[test]
     fn unused_credit_is_reclaimed() {
         let mut credits = CreditLedger::new(MIB);
@@ -273,6 +278,8 @@ mod tests {
         assert_eq!(credits.poll(SECOND, MIB), [(session_id(1), MIB)]);
     }
 
+    /// Checks the bookkeeping of credit (the bytes of returns that sessions may send) under random
+    /// operations.
     #[test]
     fn outstanding_credit_always_equals_the_sum_of_the_accounts() {
         let mut credits = CreditLedger::new(5 * MIB);

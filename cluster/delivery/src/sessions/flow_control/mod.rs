@@ -2,7 +2,7 @@
 //!
 //! A minion may send returns without permission as long as they fit its session's window
 //! ([`RETURN_WINDOW_BYTES`]). To send more, it requests credit with a `Want` message. The master
-//! queues these requests and grants them in order with `FlowControl` messages. Credit becomes free again
+//! queues these requests and grants them in order with `Credit` messages. Credit becomes free again
 //! when the returns have been answered, when the session ends, or when it stays unused.
 //!
 //! Without flow control, a fleet that reconnects with full outboxes would send minutes of work at
@@ -31,12 +31,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum credit in bytes that may be granted and not yet answered. This is half of the
-/// inbox's capacity, and about the amount that is committed in one second.
+/// The maximum bytes of returns that minions may have permission to send (credit), or have sent
+/// without a reply yet. This is half of the capacity of the inbox that buffers returns, and about
+/// the amount that is committed in one second.
 const CREDIT_BYTES_MAX: u64 = CAPACITY_BYTES as u64 / 2;
 
-/// The interval at which waiting credit requests are checked, in addition to the checks that events
-/// trigger.
+/// The interval at which minions' waiting requests for permission to send more returns (credit) are
+/// checked, in addition to the checks that events trigger.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A handle to a master's flow control, which grants minions credit for sending returns. Cheap to
@@ -53,7 +54,7 @@ struct FlowControlState {
 
 struct Accounts {
     credits: CreditLedger,
-    /// The send queues of the sessions that wait for credit.
+    /// The send queues of the sessions that wait for permission to send more returns.
     queues: BTreeMap<SessionId, SendQueue>,
 }
 
@@ -66,7 +67,8 @@ impl FlowControl {
         Self(Arc::new(FlowControlState { replica, clock, inbox, accounts: Mutex::new(accounts) }))
     }
 
-    /// Periodically grants credit to waiting sessions until `cancel` fires.
+    /// Periodically grants waiting sessions credit, which is permission to send more bytes of
+    /// returns, until `cancel` fires.
     ///
     /// This picks up the changes that trigger no event: a restored quorum, free space in the inbox,
     /// and expired credit.
@@ -91,7 +93,8 @@ impl FlowControl {
         send_queue.push(Arc::new(ToMinion::Credit { bytes: 0 }));
     }
 
-    /// Queues a session's request for `bytes` of credit. The grant is sent through `send_queue`.
+    /// Queues a session's request for permission (credit) to send `bytes` of returns. The grant is
+    /// sent through `send_queue`.
     pub fn request(&self, session: SessionId, bytes: u64, send_queue: &SendQueue) {
         {
             let mut accounts = self.0.accounts.lock();
@@ -101,7 +104,8 @@ impl FlowControl {
         self.grant_available();
     }
 
-    /// Releases the credit of a session that has ended, and grants it to waiting sessions.
+    /// Releases the credit (allowance for sending returns) of a session that has ended, and grants
+    /// it to waiting sessions.
     pub fn end(&self, session: SessionId) {
         {
             let mut accounts = self.0.accounts.lock();
@@ -111,14 +115,15 @@ impl FlowControl {
         self.grant_available();
     }
 
-    /// Returns the bytes of credit that are granted but not yet answered, and the number of
-    /// sessions that wait for credit.
+    /// Returns the bytes of returns that minions are permitted to send or have sent without a reply
+    /// yet, and the number of sessions that wait for such permission.
     pub fn usage(&self) -> (u64, usize) {
         let accounts = self.0.accounts.lock();
         (accounts.credits.outstanding(), accounts.credits.waiting())
     }
 
-    /// Records that a session has sent `bytes` of returns beyond its window.
+    /// Records that a session has sent `bytes` of returns beyond its window, the amount that needs
+    /// no permission.
     fn spend(&self, session: SessionId, bytes: usize) {
         self.0.accounts.lock().credits.spend(session, bytes as u64);
     }
@@ -129,8 +134,8 @@ impl FlowControl {
         self.grant_available();
     }
 
-    /// Grants as much credit to waiting sessions as the limits allow now, and notifies their
-    /// minions.
+    /// Grants waiting sessions as much credit (permission to send bytes of returns) as the limits
+    /// allow now, and notifies their minions.
     fn grant_available(&self) {
         let granted: Vec<(SendQueue, u64)> = {
             let mut accounts = self.0.accounts.lock();
@@ -166,7 +171,8 @@ impl FlowControl {
 pub struct ReturnWindow {
     credit: FlowControl,
     session: SessionId,
-    /// The number of bytes of the window that are in use.
+    /// The bytes of returns in flight that count against the window, the amount that needs no
+    /// permission.
     used: Arc<AtomicUsize>,
 }
 
@@ -178,7 +184,8 @@ impl ReturnWindow {
 
     /// Counts a call with the return `parts` as in flight until the returned guard is dropped.
     ///
-    /// The call is charged to the session's window if it fits, and to its credit otherwise.
+    /// The call is charged to the session's window (the bytes that it may send without permission)
+    /// if it fits, and to the credit that it was granted otherwise.
     pub fn charge(&self, parts: &[ReturnPart]) -> InFlight {
         let bytes = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
 
@@ -193,8 +200,8 @@ impl ReturnWindow {
         InFlight { bytes, window: None, credit: Some((self.credit.clone(), self.session)) }
     }
 
-    /// Requests credit for sending `bytes` beyond the window. The grant is sent through
-    /// `send_queue`.
+    /// Requests permission to send `bytes` of returns beyond the session's free allowance. The
+    /// grant is sent through `send_queue`.
     pub fn request_credit(&self, bytes: u64, send_queue: &SendQueue) {
         self.credit.request(self.session, bytes, send_queue);
     }

@@ -17,28 +17,26 @@
 //! Such a source may hold only a small number of reservations, which grows with its recent
 //! successes. Thus a peer that hoards slots does not delay the fleet. A fleet behind one address,
 //! which wastes some slots in every reconnection storm, is not throttled.
-//! peer that hoards slots does not keep the fleet waiting, and a fleet behind one address, which
-//! wastes some in every storm, is not throttled by it.
 
 use saltern_wire::cast;
 use saltern_wire::handshake::slot::{SLOT_WAIT_MS_MAX, Slot, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of reservations at one time. It equals the number of sessions that a master
-/// may have.
+/// The maximum number of minions that may hold a reserved time to connect. It equals the number of
+/// sessions that a master may have.
 const RESERVATIONS_MAX: usize = 20_000;
 
-/// The time for which a token is held for a minion whose slot is due. It allows for a lost packet
-/// or a busy machine.
+/// The time for which a rate-limit token is held for a minion whose reserved time to connect has
+/// come. It allows for a lost packet or a busy machine.
 const TOKEN_HOLD_TIME: Duration = Duration::from_millis(500);
 
-/// The time after its slot for which a minion's ticket stays valid. No token is held that long, so
-/// a late minion is admitted with the next available token.
+/// The time for which a minion's ticket stays valid after its reserved time to connect. No
+/// rate-limit token is held that long, so a late minion is admitted with the next available token.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The time by which a minion may be early for its slot and still be admitted. It allows for clocks
-/// that tick in milliseconds.
+/// The time by which a minion may be early for its reserved time to connect and still be admitted.
+/// It allows for clocks that tick in milliseconds.
 const EARLY_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// The longest wait for which a reservation is made. If the queue is longer, a minion must retry
@@ -49,10 +47,11 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 /// drained.
 const FULL_WAIT: Duration = Duration::from_secs(20);
 
-/// The number of reservations or handshakes that a source may waste before it counts as wasteful
-/// and is throttled.
+/// The number of reserved connection times or handshakes that one network address may waste before
+/// it counts as wasteful and is throttled.
 const WASTE_MAX: u32 = 32;
-/// The additional waste that a source is allowed for each successful handshake.
+/// The additional unused reservations or failed handshakes that a network address is allowed for
+/// each successful handshake.
 ///
 /// A fleet behind one address wastes some reservations in every reconnection storm, because a
 /// minion may hold one at every master but attaches to only one.
@@ -65,7 +64,7 @@ const WASTEFUL_WAIT: Duration = Duration::from_secs(1);
 /// The base number of reservations that a wasteful source (an address that leaves many unused) may
 /// hold at one time.
 const WASTEFUL_RESERVATIONS_BASE: usize = 8;
-/// The additional reservations that a wasteful source may hold for each recent successful
+/// The additional reservations that a throttled network address may hold for each recent successful
 /// handshake.
 const WASTEFUL_RESERVATIONS_PER_USE: usize = 4;
 
@@ -74,7 +73,7 @@ const WASTEFUL_RESERVATIONS_PER_USE: usize = 4;
 /// addresses.
 const SOURCES_MAX: usize = 4096;
 
-/// The interval at which each source's counts of wasted and used admissions are halved.
+/// The interval at which each network address's counts of wasted and used admissions are halved.
 const DECAY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A minion's reservation in the admission queue.
@@ -144,7 +143,7 @@ pub struct Slots {
     decayed_at: Duration,
     /// The number of the next ticket.
     next_ticket: u64,
-    /// The time of the latest slot that was reserved for a source that is not wasteful.
+    /// The latest time to connect that was reserved for an address that is not throttled.
     last_slot: Duration,
     /// The latest time to which a returning minion was postponed for lack of a token.
     last_postponed_slot: Duration,
@@ -154,7 +153,7 @@ pub struct Slots {
     order: BTreeSet<(Duration, u64)>,
     /// The time for which `due` was last computed.
     due_updated_at: Duration,
-    /// The number of reservations that are due and currently hold a token.
+    /// The number of reservations whose time has come, and for which a rate-limit token is held.
     due: usize,
     sources: BTreeMap<String, SourceStats>,
     counts: SlotCounts,
@@ -238,8 +237,8 @@ impl Slots {
         }
     }
 
-    /// Advances the queue to `now`: refills the bucket, releases expired reservations and decays
-    /// the statistics of the sources.
+    /// Advances the queue to `now`: refills the token bucket, releases expired reservations and
+    /// decays the statistics of each network address.
     pub fn poll(&mut self, now: Duration) {
         self.refill(now);
         self.update_due(now);
@@ -265,13 +264,15 @@ impl Slots {
         }
     }
 
-    /// Updates the count of reservations that hold a token. A reservation holds one from its slot
-    /// time until half a second later.
+    /// Updates the count of reservations for which a rate-limit token is held. A token is held from
+    /// the reserved time until half a second later.
     fn update_due(&mut self, now: Duration) {
         if now <= self.due_updated_at {
             return;
         }
 
+        // Count the reservations whose hold began, and those whose hold ended, since the last
+        // update. `u64::MAX` sorts after every ticket number of the same time.
         let became_due =
             self.order.range((self.due_updated_at, u64::MAX)..=(now, u64::MAX)).count();
         let hold_start = |at: Duration| at.saturating_sub(TOKEN_HOLD_TIME);
@@ -331,8 +332,13 @@ impl Slots {
         SlotDecision::Enter
     }
 
-    /// Handles a minion without a valid ticket. Admits the minion if an unreserved token is
-    /// available, and otherwise tries to reserve a slot for it.
+    /// Handles a connecting minion that has no valid ticket (proof of a reserved time slot).
+    ///
+    /// A token bucket paces the handshakes. The minion enters at once if an unreserved token is
+    /// available. Otherwise it gets a later slot if possible, with a ticket that contains `secret`.
+    ///
+    /// `source` is the minion's address. A source is wasteful if it has let too many of its chances
+    /// to attach go unused.
     fn arrive_without_ticket(
         &mut self,
         source: &str,
@@ -417,8 +423,9 @@ impl Slots {
     }
 }
 
-/// Builds the slot to send to a minion. The wait is rounded up to milliseconds, because a minion
-/// that came slightly early would be turned away again.
+/// Builds the reply that tells a minion to come back after `wait`, with its `ticket` if it has a
+/// reservation. The wait is rounded up to milliseconds, because a minion that came slightly early
+/// would be turned away again.
 fn slot(wait: Duration, ticket: Option<Ticket>) -> Slot {
     let wait_ms = cast::saturating::<u32>(wait.as_micros().div_ceil(1000)).min(SLOT_WAIT_MS_MAX);
     Slot { wait_ms, ticket }

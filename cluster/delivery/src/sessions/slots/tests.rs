@@ -16,8 +16,8 @@ fn wait_time(slot: Slot) -> Duration {
     Duration::from_millis(slot.wait_ms.into())
 }
 
-/// Simulates minions that first arrive at the times in `arrivals` and come back exactly at their
-/// slots.
+/// Simulates minions that first connect at the times in `arrivals`, and that come back exactly when
+/// the admission queue tells them to.
 ///
 /// Returns each minion's admission time and number of attempts, in the order of `arrivals`.
 fn simulate_fleet(slots: &mut Slots, arrivals: &[Duration]) -> Vec<(Duration, u32)> {
@@ -56,10 +56,10 @@ fn assert_within_rate(entered: &[(Duration, u32)], rate: f64, burst: f64) {
     for (from, begin) in times.iter().enumerate() {
         for (to, end) in times.iter().enumerate().skip(from) {
             let allowed = burst + rate * end.saturating_sub(*begin).as_secs_f64() + 1e-6;
-            let found = to - from + 1;
+            let admitted = to - from + 1;
             assert!(
-                found as f64 <= allowed,
-                "{found} within {:?}, {allowed} are allowed",
+                admitted as f64 <= allowed,
+                "{admitted} within {:?}, {allowed} are allowed",
                 *end - *begin
             );
         }
@@ -179,13 +179,18 @@ fn unclaimed_reservations_are_released() {
     assert_eq!(entered, 10, "the burst, not what was never used");
 }
 
+/// Checks the pacing of handshakes for a fleet behind one address, as with NAT. A minion that must
+/// wait gets a ticket for a later slot. Unused tickets must not get the whole address throttled.
 #[test]
 fn a_fleet_behind_one_address_is_not_throttled_for_unused_reservations() {
     // Every minion holds a reservation at three masters and attaches to only one. Two thirds of the
     // reservations at this master are therefore wasted.
     let rate = 500.0;
     let fleet = 3_000_usize;
-    let mut slots = Slots::new(rate, 128.0, Duration::ZERO);
+    let burst = 128.0;
+    let mut slots = Slots::new(rate, burst, Duration::ZERO);
+
+    // The upcoming connection attempts, as (time, minion).
     let mut due: BTreeSet<(Duration, usize)> =
         (0..fleet).map(|minion| (Duration::from_micros(minion as u64), minion)).collect();
     let mut tickets = vec![None; fleet];

@@ -5,6 +5,8 @@ use super::*;
 use saltern_wire::batch::{Batch, SlotVerdict};
 use saltern_wire::job::{Progress, ReturnVerdict};
 
+/// Checks that a batched job is sent (offered) to a minion only when a slot is free for it. The
+/// cluster has two masters, and `join` connects a minion to the master with the given index.
 #[tokio::test(start_paused = true)]
 async fn a_batch_job_is_offered_only_when_the_minion_has_a_slot() {
     let cluster = SessionTestCluster::new(2).await;
@@ -20,12 +22,12 @@ async fn a_batch_job_is_offered_only_when_the_minion_has_a_slot() {
     let offer = first.wait_for_offer().await;
     assert!(
         (50_000..=60_000).contains(&offer.remaining_ms),
-        "as long as was asked: {}",
+        "the offer has about the requested time to live: {}",
         offer.remaining_ms
     );
     assert!(
         second.receives_none(Duration::from_secs(10), is_offer).await,
-        "neither at once nor by the sweep"
+        "the second minion gets no offer, neither at once nor repeated"
     );
 
     // A minion that reattaches is offered its open jobs, but not one for which it is still queued.
@@ -47,8 +49,8 @@ async fn a_batch_job_is_offered_only_when_the_minion_has_a_slot() {
     // The first minion's return frees the slot for the second minion.
     assert_eq!(send_return(&mut first, jid).await, ReturnVerdict::Committed);
 
-    let peeked = second.wait_for_offer().await.job.decode_unverified().expect("a job");
-    assert_eq!(peeked.jid, jid);
+    let offered_job = second.wait_for_offer().await.job.decode_unverified().expect("a job");
+    assert_eq!(offered_job.jid, jid);
     assert_eq!(send_return(&mut second, jid).await, ReturnVerdict::Committed);
     assert!(replica.tables().job(&jid).expect("readable").expect("held").done.is_some());
 }

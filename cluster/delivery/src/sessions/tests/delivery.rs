@@ -24,6 +24,8 @@ fn tick(cluster: &SessionTestCluster) {
     cluster.masters[0].consensus.apply(Command::Tick, None).applied.expect("a tick");
 }
 
+/// Checks that if the broadcast of a job (the fan-out) is lost, each minion soon gets the job
+/// through its own session instead.
 #[tokio::test(start_paused = true)]
 async fn a_job_lost_on_the_fanout_is_offered_through_the_sessions_within_seconds() {
     let cluster = SessionTestCluster::new(1).await;
@@ -49,7 +51,7 @@ async fn a_job_lost_on_the_fanout_is_offered_through_the_sessions_within_seconds
     }
 
     let took = clock.monotonic().saturating_sub(submitted);
-    assert!(took <= Duration::from_secs(4), "made good after {took:?}");
+    assert!(took <= Duration::from_secs(4), "the job was offered only after {took:?}");
     for (minion, _) in &mut minions {
         assert_eq!(send_return(minion, jid).await, ReturnVerdict::Committed);
     }
@@ -69,6 +71,9 @@ async fn a_job_lost_on_the_fanout_is_offered_through_the_sessions_within_seconds
     assert!(!matches!(next, Ok(Ok(Broadcast::Job(_)))), "the lost frame never came");
 }
 
+/// Checks that a job waits for an offline minion, is offered by whichever master the minion returns
+/// to, and is not offered again once accepted. `join` takes the index of a master, `submit` also
+/// takes a time to live, and `tick` advances the replicated state's time.
 #[tokio::test(start_paused = true)]
 async fn a_minion_offline_for_an_hour_gets_its_queued_job_once_at_any_master() {
     let cluster = SessionTestCluster::new(2).await;
@@ -101,6 +106,9 @@ async fn a_minion_offline_for_an_hour_gets_its_queued_job_once_at_any_master() {
     assert!(moved.receives_none(Duration::from_secs(15), is_offer).await, "it has answered");
 }
 
+/// Checks that a queued job is not offered to a minion that returns after the job has expired
+/// ("late"), or whose key was deleted meanwhile ("gone"). `tick` advances the replicated state's
+/// time, and an ordinal is the number of an accepted minion.
 #[tokio::test(start_paused = true)]
 async fn late_and_deleted_minions_are_not_offered_their_queued_jobs() {
     let cluster = SessionTestCluster::new(1).await;
@@ -170,6 +178,8 @@ async fn a_reconnecting_minion_gets_all_its_queued_jobs_in_order() {
     assert!(back.receives_none(Duration::from_secs(15), is_offer).await, "each of them once");
 }
 
+/// Checks that minions get credit (the bytes of returns that they may send) in the order of their
+/// requests, and only while the master has a quorum.
 #[tokio::test(start_paused = true)]
 async fn credit_is_granted_in_order_and_only_with_a_quorum() {
     const MIB: u64 = 1024 * 1024;
@@ -179,7 +189,8 @@ async fn credit_is_granted_in_order_and_only_with_a_quorum() {
         minions.push(cluster.join(0, &format!("web-{number}")).await.0);
     }
 
-    // All 40 minions request credit, but there is only enough for 32 of them.
+    // All 40 minions request credit (permission to send returns), but there is only enough for 32
+    // of them.
     let wait = Duration::from_millis(100);
     for minion in &mut minions {
         minion.send_message(ToMaster::Want { bytes: 20 * MIB }).await;
@@ -195,6 +206,8 @@ async fn credit_is_granted_in_order_and_only_with_a_quorum() {
     }
 
     assert_eq!((granted, waiting.len()), (32 * MIB, 8), "half of the inbox, a mebibyte each");
+
+    // The usage is the granted bytes and the number of waiting minions.
     assert_eq!(cluster.masters[0].sessions.credit().usage(), (32 * MIB, 8));
 
     // A minion that holds credit disconnects, and its credit goes to the first waiting minion. The
@@ -224,20 +237,28 @@ async fn credit_is_granted_in_order_and_only_with_a_quorum() {
     }
 }
 
+/// Checks that credit (the bytes of returns that a minion may send) becomes free when the return is
+/// committed or the minion disconnects. `usage` is the granted bytes and the number of waiting
+/// minions.
 #[tokio::test(start_paused = true)]
 async fn credit_is_freed_when_the_return_is_committed() {
     let cluster = SessionTestCluster::new(1).await;
     cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     let mut minion = cluster.attach(0, "web-1").await;
+
+    // A first grant of 0 bytes announces that the master uses credit.
     assert_eq!(minion.credit(MINUTE).await, Some(0), "this master gives credit");
 
-    // Request credit for a return that exceeds the session's window, and send that return.
+    // Request credit (permission to send) for a return that is too large to send without it, and
+    // send that return.
     let jid = cluster.submit(0, "*", 60_000).await;
     let value = saltern_wire::Value::String("x".repeat(600_000));
     let kind = saltern_wire::job::OutcomeKind::Finished;
     let outcome =
         saltern_wire::job::Outcome { kind, success: true, retcode: 0, value, duration_ms: 1 };
     let parts = saltern_wire::job::ReturnPart::split(jid, &outcome).expect("below the limit");
+
+    // The size covers the value, the overhead of three parts, and a margin for the encoding.
     let bytes = 600_000 + 3 * 128 + 1000;
     minion.send_message(ToMaster::Want { bytes }).await;
     assert_eq!(minion.credit(MINUTE).await, Some(bytes));

@@ -14,6 +14,8 @@ fn count_key_submissions(master: &Master) -> usize {
     master.consensus.proposed_commands().iter().filter(|command| submits(command)).count()
 }
 
+/// Checks that once `pending_keys_max` keys are pending, further unknown minions are turned away
+/// without a write to the log, and that an accepted minion is unaffected.
 #[tokio::test(start_paused = true)]
 async fn unknown_keys_beyond_the_pending_limit_are_refused_without_a_log_entry() {
     let cluster = SessionTestCluster::with_settings(
@@ -44,10 +46,10 @@ async fn unknown_keys_beyond_the_pending_limit_are_refused_without_a_log_entry()
     assert_eq!(
         count_key_submissions(master),
         before,
-        "what the truth would refuse is not an entry of the log"
+        "a key that the state machine would refuse is not proposed"
     );
     assert_eq!(master.rejections.refused(Reason::PendingKeys), 17);
-    let notice = notices.try_recv().expect("told");
+    let notice = notices.try_recv().expect("the rejection is reported");
     assert_eq!(
         (notice.tag.as_str(), notice.data["kind"].as_str()),
         ("saltern/notice/pending_keys", Some("pending_keys"))
@@ -85,7 +87,7 @@ async fn a_minion_that_attaches_too_often_is_refused_and_reported() {
     let mut refused = 0;
     for _ in 0..60 {
         let mut minion = cluster.attach(0, "fast").await;
-        let first = minion.next().await.expect("a first word");
+        let first = minion.next().await.expect("the master sends a message");
         refused += u64::from(
             matches!(first, ToMinion::Bye { reason, .. } if reason.contains("too often")),
         );
@@ -93,7 +95,7 @@ async fn a_minion_that_attaches_too_often_is_refused_and_reported() {
 
     assert!((20..=40).contains(&refused), "{refused} of 60");
     assert_eq!(master.rejections.refused(Reason::AttachRate), refused);
-    assert_eq!(notices.try_recv().expect("told").data["who"], "fast");
+    assert_eq!(notices.try_recv().expect("the minion is reported").data["who"], "fast");
 
     let (mut other, _) = cluster.join(0, "other").await;
     assert!(other.ping().await);
@@ -102,8 +104,8 @@ async fn a_minion_that_attaches_too_often_is_refused_and_reported() {
 #[tokio::test(start_paused = true)]
 async fn mine_reports_are_rate_limited_per_minion() {
     let cluster = SessionTestCluster::new(1).await;
-    let (mut loud, _) = cluster.join(0, "loud").await;
-    let (mut calm, _) = cluster.join(0, "calm").await;
+    let (mut flooding, _) = cluster.join(0, "loud").await;
+    let (mut quiet, _) = cluster.join(0, "calm").await;
     let report = |counter: u64| MineReport {
         function: "f".into(),
         value: Some(Value::from(counter)),
@@ -113,7 +115,7 @@ async fn mine_reports_are_rate_limited_per_minion() {
     let mut busy = 0;
     for round in 0..100 {
         let reports = (0..10).map(|number| report(round * 10 + number)).collect();
-        match loud.call(Call::MineReport(reports)).await.1 {
+        match flooding.call(Call::MineReport(reports)).await.1 {
             Ok(CallResponse::Done) => {}
             Err(CallError::Busy { .. }) => busy += 1,
             other => panic!("{other:?}"),
@@ -122,11 +124,12 @@ async fn mine_reports_are_rate_limited_per_minion() {
 
     assert!(busy >= 20, "{busy}");
     assert_eq!(cluster.masters[0].rejections.refused(Reason::MineRate), busy);
-    assert_eq!(calm.call(Call::MineReport(vec![report(1)])).await.1, Ok(CallResponse::Done));
+    assert_eq!(quiet.call(Call::MineReport(vec![report(1)])).await.1, Ok(CallResponse::Done));
 }
 
-/// A return carries no minion id, because the session identifies the sender. A forged return
-/// therefore counts as the forger's own, and is refused because the job does not target the forger.
+/// Checks that a minion cannot return for another one. A return carries no minion id, because the
+/// session identifies the sender. A forged return therefore counts as the forger's own, and is
+/// refused because the job does not target the forger.
 #[tokio::test(start_paused = true)]
 async fn a_return_forged_for_another_minion_is_not_recorded() {
     let cluster = SessionTestCluster::new(1).await;
@@ -161,11 +164,9 @@ async fn a_call_past_its_deadline_is_refused_as_busy() {
     minion.session.sender.send(&call).await.expect("it listens");
 
     let answer = minion
-        .wait_for(|message| match message {
-            ToMinion::Reply { sequence: answered, result, .. } if answered == sequence => {
-                Some(result)
-            }
-            _ => None,
+        .wait_for(|message| {
+            let ToMinion::Reply { sequence: answered, result, .. } = message else { return None };
+            (answered == sequence).then_some(result)
         })
         .await;
     assert!(matches!(answer, Err(CallError::Busy { .. })), "{answer:?}");

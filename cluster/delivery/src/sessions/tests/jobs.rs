@@ -30,6 +30,8 @@ pub(super) fn is_offer(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Offer(_))
 }
 
+/// Follows one job through a cluster of three masters with one minion each. Master indexes start at
+/// 0, whereas master ids and names (`m1`) start at 1.
 #[tokio::test(start_paused = true)]
 async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
     let cluster = SessionTestCluster::new(3).await;
@@ -70,7 +72,7 @@ async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
         .map(|event| match event {
             JobEvent::Return { minion, view } => format!("{minion} by {}", view.master),
             JobEvent::Missing(missing) => panic!("no minion is missing: {missing:?}"),
-            JobEvent::Batch(batch) => panic!("it goes to all at once: {batch:?}"),
+            JobEvent::Batch(batch) => panic!("the job is not batched: {batch:?}"),
             JobEvent::Done { .. } => "done".into(),
         })
         .collect();
@@ -79,7 +81,7 @@ async fn a_job_reaches_minions_at_every_master_and_watchers_see_all_returns() {
     // A watcher that starts after the job has finished gets a replay.
     let replayed: Vec<JobEvent> =
         cluster.masters[0].watch.job(jid).expect("readable").expect("held").collect().await;
-    assert_eq!(replayed.len(), 4, "who comes late hears the same");
+    assert_eq!(replayed.len(), 4, "a late watcher gets the same events");
 
     let view = crate::watch::job_view(
         cluster.masters[0].consensus.replica().tables(),
@@ -165,6 +167,8 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
     assert_ne!(jid, next);
 }
 
+/// Checks that a job for many minions is broadcast once (on the fan-out) instead of being sent
+/// through each session. Keepalives name the newest job, so that a minion can notice a lost one.
 #[tokio::test(start_paused = true)]
 async fn a_job_for_many_minions_is_published_on_the_fanout_and_named_in_keepalives() {
     let cluster = SessionTestCluster::new(1).await;
@@ -199,7 +203,7 @@ async fn a_job_for_many_minions_is_published_on_the_fanout_and_named_in_keepaliv
     let (minion, subscriber) = &mut minions[0];
     assert!(
         minion.receives_none(Duration::from_millis(500), is_offer).await,
-        "one frame was enough"
+        "the broadcast makes an offer through the session unnecessary"
     );
     let newest = loop {
         if let Broadcast::Keepalive(keepalive) = subscriber.recv().await.expect("subscribed") {
@@ -209,6 +213,8 @@ async fn a_job_for_many_minions_is_published_on_the_fanout_and_named_in_keepaliv
     assert_eq!(newest, Some(jid));
 }
 
+/// Checks that submitting a job is idempotent by request id on every master, and that a refused
+/// submission does not use up its id. `submit` returns the job and its log index.
 #[tokio::test(start_paused = true)]
 async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused() {
     let cluster = SessionTestCluster::new(2).await;
@@ -239,7 +245,7 @@ async fn a_retried_submission_finds_the_first_job_and_an_empty_target_is_refused
         .submit(submission("*", None), "root", request)
         .await
         .expect("a retry");
-    assert_eq!(retried.0, first.0, "at another master, with another fleet");
+    assert_eq!(retried.0, first.0, "the retry returns the first job");
 
     // A new request id opens a second job.
     let other_request = RequestId::from_bytes([201; 16]);

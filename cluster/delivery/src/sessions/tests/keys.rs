@@ -18,6 +18,11 @@ fn delete(keys: Vec<(MinionId, saltern_wire::crypto::Fingerprint)>) -> KeyComman
     KeyCommand::Delete { keys, by: "root".into() }
 }
 
+/// Checks that a minion with a pending key is admitted on its open session as soon as any master
+/// accepts the key.
+///
+/// Test helpers address masters by index, so index 0 is m1. Presence is each master's record of
+/// whether and where a minion is connected.
 #[tokio::test(start_paused = true)]
 async fn a_pending_minion_is_admitted_when_its_key_is_accepted_at_another_master() {
     let cluster = SessionTestCluster::new(2).await;
@@ -36,13 +41,14 @@ async fn a_pending_minion_is_admitted_when_its_key_is_accepted_at_another_master
         minion.call(Call::Facts(saltern_wire::Map::new())).await.1,
         Err(CallError::NotAccepted)
     );
-    assert_eq!(cluster.presence_of("web-1")[0].1, None, "who waits is not shown");
+    let (_, attached_to) = cluster.presence_of("web-1")[0];
+    assert_eq!(attached_to, None, "a pending minion is not in presence");
 
-    // After acceptance at the other master, the minion gets its status, the master list and a
-    // grant.
+    // After acceptance at the other master, the minion gets its status, the master list and a grant
+    // to subscribe to broadcasts.
     cluster.masters[1].consensus.decide(accept, &id("web-1"), &key_of("web-1")).expect("accepted");
     let KeyStatus::Accepted { ordinal } = minion.key_status().await else {
-        panic!("it is accepted")
+        panic!("expected the key status `Accepted`")
     };
 
     assert_eq!(
@@ -63,6 +69,12 @@ async fn a_pending_minion_is_admitted_when_its_key_is_accepted_at_another_master
         .await;
 }
 
+/// Checks that deleting a key closes the minion's session and its subscription to the fan-out (a
+/// master's encrypted broadcast channel). Every master must also replace its fan-out key, so that
+/// the deleted minion cannot read later broadcasts.
+///
+/// `join` attaches an accepted minion to the master with the given index. It also returns the
+/// grant, which holds the current fan-out key.
 #[tokio::test(start_paused = true)]
 async fn deleting_a_key_evicts_the_minion_and_rotates_the_fanout_key() {
     let cluster = SessionTestCluster::new(2).await;
@@ -81,6 +93,7 @@ async fn deleting_a_key_evicts_the_minion_and_rotates_the_fanout_key() {
     );
     assert_eq!(deleted.next().await, None);
 
+    // The other minions get a new key with a higher epoch.
     let rekey = |message| if let ToMinion::Rekey(key) = message { Some(key) } else { None };
     let key = remaining.wait_for(rekey).await;
     assert!(key.epoch > grant.key.epoch && key.key != grant.key.key);
@@ -90,8 +103,8 @@ async fn deleting_a_key_evicts_the_minion_and_rotates_the_fanout_key() {
     let subscription_ends = async { while subscribed.recv().await.is_ok() {} };
     tokio::time::timeout(Duration::from_secs(60), subscription_ends)
         .await
-        .expect("the fan-out is closed to it");
-    eventually("it is shown nowhere", || {
+        .expect("the deleted minion's subscription ends");
+    eventually("every master shows the minion as disconnected", || {
         cluster.presence_of("gone").iter().all(|at| at.0 == Presentness::Disconnected)
     })
     .await;
@@ -130,7 +143,7 @@ async fn a_master_that_lags_gives_a_revoked_key_no_session() {
     assert_eq!(
         again.key_status().await,
         KeyStatus::Pending,
-        "deleted and enrolled anew, not accepted"
+        "the deleted key is submitted again and is pending"
     );
 }
 
@@ -148,7 +161,7 @@ async fn a_master_that_resumes_catches_up_before_it_admits_a_minion() {
     assert_eq!(
         again.key_status().await,
         KeyStatus::Pending,
-        "deleted and enrolled anew, not accepted"
+        "the deleted key is submitted again and is pending"
     );
 }
 
@@ -228,6 +241,8 @@ async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
     cluster.join(0, "web-1").await;
 }
 
+/// Checks that a minion's facts (its grains) are written to the Raft log only if they differ from
+/// the stored ones, even after a reconnect.
 #[tokio::test(start_paused = true)]
 async fn facts_are_proposed_once_and_again_when_they_change() {
     let cluster = SessionTestCluster::new(1).await;
@@ -261,6 +276,8 @@ async fn facts_are_proposed_once_and_again_when_they_change() {
             .facts(&id("web-1"))
             .expect("readable")
             .expect("reported");
+
+        // The incarnation identifies the minion's installation, and is 1 for this test minion.
         assert_eq!((stored.facts, stored.incarnation), (facts(os), 1));
     }
 

@@ -45,7 +45,7 @@ async fn minions_of_a_crashed_master_are_unknown_until_they_reattach_or_time_out
     moved.wait_for_grant().await;
     assert_eq!(cluster.presence_of("moves"), [(Presentness::Connected, Some(MasterId(2)))]);
 
-    eventually("the other one is given up", || {
+    eventually("the other minion counts as disconnected", || {
         cluster.presence_of("away")[0].0 == Presentness::Disconnected
     })
     .await;
@@ -73,6 +73,8 @@ async fn a_lost_quorum_is_published_at_once() {
     assert!(!keepalive.quorum);
 }
 
+/// Checks the reason that the view of a job gives for each minion without a return, before and
+/// after the job expires.
 #[tokio::test(start_paused = true)]
 async fn every_missing_return_has_a_reason() {
     let cluster = SessionTestCluster::new(2).await;
@@ -84,7 +86,8 @@ async fn every_missing_return_has_a_reason() {
 
     // Of the four targets, one runs the job, one never accepts it, one is offline and one is
     // deleted.
-    let jid = cluster.submit(0, "*", 10_000).await;
+    let ttl_ms = 10_000;
+    let jid = cluster.submit(0, "*", ttl_ms).await;
     running.wait_for_offer().await;
     running.call(Call::Accept(vec![jid])).await.1.expect("accepted");
     let delete = |keys| saltern_store::command::KeyCommand::Delete { keys, by: "root".into() };
@@ -95,16 +98,18 @@ async fn every_missing_return_has_a_reason() {
     eventually("presence is known", || cluster.presence_of("runs")[0].0 == Presentness::Connected)
         .await;
 
+    // Lists "minion: reason" for each missing return, as the first master sees it.
     let reasons = || {
         let master = &cluster.masters[0];
+        let return_bytes_max = 1 << 20;
         let view = crate::watch::job_view(
             master.consensus.replica().tables(),
             &master.presence,
             jid,
-            &crate::watch::Returns::All(1 << 20),
+            &crate::watch::Returns::All(return_bytes_max),
         );
 
-        let view = view.expect("readable").expect("held");
+        let view = view.expect("the tables are readable").expect("the job exists");
         view.missing
             .iter()
             .map(|missing| format!("{}: {}", missing.minion, missing.reason))
@@ -121,7 +126,8 @@ async fn every_missing_return_has_a_reason() {
         ]
     );
 
-    // Let the job's time to live pass.
+    // Let the job's time to live pass. `Tick` advances the time of the replicated state, which
+    // expires the job.
     tokio::time::sleep(Duration::from_secs(11)).await;
     cluster.masters[0].consensus.apply(Command::Tick, None).applied.expect("time passes");
     assert_eq!(
@@ -135,6 +141,8 @@ async fn every_missing_return_has_a_reason() {
     );
 }
 
+/// Checks that a minion that connects, accepts a job and returns produces events with the same tags
+/// and fields as in Salt.
 #[tokio::test(start_paused = true)]
 async fn events_have_salts_tags() {
     use futures::StreamExt;
@@ -142,7 +150,8 @@ async fn events_have_salts_tags() {
     let cluster = SessionTestCluster::new(1).await;
     let mut events = Box::pin(cluster.masters[0].watch.events(None));
     let (mut minion, _) = cluster.join(0, "web-1").await;
-    let jid = cluster.submit(0, "*", 60_000).await;
+    let ttl_ms = 60_000;
+    let jid = cluster.submit(0, "*", ttl_ms).await;
     minion.call(Call::Accept(vec![jid])).await.1.expect("accepted");
 
     let outcome = saltern_wire::job::Outcome {
@@ -164,7 +173,7 @@ async fn events_have_salts_tags() {
         let next = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
         let event = next
             .unwrap_or_else(|_| panic!("one of {expected_tags:?} is not among {:?}", seen.keys()))
-            .expect("open");
+            .expect("the event stream stays open");
         seen.entry(event.tag.clone()).or_insert(event);
     }
 

@@ -150,7 +150,7 @@ impl SessionTestCluster {
     }
 
     /// Accepts the key of the minion `name` if necessary, attaches the minion to the master with
-    /// the given index, and waits for its fan-out grant.
+    /// the given index, and waits for its permission to subscribe to broadcasts.
     pub(super) async fn join(&self, master_index: usize, name: &str) -> (Minion, FanoutGrant) {
         if self.masters[0].consensus.replica().tables().ordinal_of(&id(name)).is_none() {
             self.masters[0].consensus.enrol(&id(name), &key_of(name));
@@ -183,11 +183,15 @@ impl SessionTestCluster {
         name: &str,
     ) -> Vec<(saltern_wire::api::Presence, Option<MasterId>)> {
         let whereabouts = self.masters.iter().map(|master| master.presence.where_is(&id(name)));
-        whereabouts.map(|found| (found.presence, found.master)).collect()
+        whereabouts.map(|presence| (presence.presence, presence.master)).collect()
     }
 }
 
-/// Starts a test master on the in-memory `network`, and registers its presence in `peers`.
+/// Starts a test master on the in-memory `network`, with the services that deliver jobs to minions.
+/// `consensus` stands in for Raft.
+///
+/// The master's presence (its record of where minions are connected) is added to `peers`, through
+/// which the test masters exchange presence directly.
 async fn start_master(
     network: &MemoryNetwork,
     consensus: MemoryReplica,
@@ -213,6 +217,8 @@ async fn start_master(
         cancel.clone(),
     );
 
+    // The inbox proposes what minions report to the log. The rejection log records who was turned
+    // away.
     let rejections = RejectionLog::new(Arc::clone(&io.clock));
     let inbox = Inbox::start(
         Arc::clone(&replica),
@@ -222,7 +228,8 @@ async fn start_master(
         &cancel,
     );
 
-    // Open the fan-out, wrapped so that tests can drop its frames, and the listener for sessions.
+    // Open the fan-out (the broadcast channel to minions) and the listener for sessions, on Salt's
+    // usual ports. The fan-out drops its frames while a test sets `lossy`.
     let inner =
         io.transport.fanout(&Address::new(format!("m{number}"), 4505)).await.expect("a free port");
     let lossy = Arc::new(AtomicBool::new(false));
@@ -233,7 +240,7 @@ async fn start_master(
     let listener =
         io.transport.listen(&Address::new(format!("m{number}"), 4506)).await.expect("a free port");
 
-    let parts = SessionsDependencies {
+    let dependencies = SessionsDependencies {
         file_server: None,
         pillar: None,
         replica: Arc::clone(&replica),
@@ -250,7 +257,7 @@ async fn start_master(
         connections_max,
     };
 
-    let sessions = Sessions::start(parts, listener, &tasks, cancel.clone());
+    let sessions = Sessions::start(dependencies, listener, &tasks, cancel.clone());
     publish::start(Arc::clone(&replica), io, publisher, sessions.clone(), &tasks, cancel.clone());
 
     let jobs = Jobs::signing_with(Arc::clone(&replica), CLUSTER, Arc::new(master_key(number)));
@@ -363,7 +370,7 @@ impl Minion {
         let within = Duration::from_secs(60);
         tokio::time::timeout(within, self.session.receiver.recv())
             .await
-            .expect("something is said")
+            .expect("the master sends a message within a minute")
             .ok()
     }
 
@@ -372,8 +379,8 @@ impl Minion {
     pub(super) async fn wait_for<T>(&mut self, extract: impl Fn(ToMinion) -> Option<T>) -> T {
         loop {
             let message = self.next().await.expect("the session stays open");
-            if let Some(found) = extract(message) {
-                return found;
+            if let Some(value) = extract(message) {
+                return value;
             }
         }
     }
@@ -445,8 +452,8 @@ impl Minion {
         self.session.sender.send(&message).await.expect("it listens");
     }
 
-    /// Returns the bytes in the master's next credit message, or `None` if none arrives in the time
-    /// `within`.
+    /// Returns the bytes of returns that the master's next credit message permits, or `None` if no
+    /// such message arrives in the time `within`.
     pub(super) async fn credit(&mut self, within: Duration) -> Option<u64> {
         let credit = self.wait_for(|message| {
             if let ToMinion::Credit { bytes } = message { Some(bytes) } else { None }

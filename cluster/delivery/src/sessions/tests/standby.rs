@@ -20,26 +20,34 @@ fn is_for_primary_only(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Grant(_) | ToMinion::Offer(_) | ToMinion::Rekey(_))
 }
 
+/// Checks that a standby session stays passive until the minion promotes it to its primary session.
+///
+/// A standby session is a spare connection to a second master, kept open for a fast failover.
+/// Presence is each master's record of where a minion is connected. Master index 0 is m1.
 #[tokio::test(start_paused = true)]
 async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() {
     let cluster = SessionTestCluster::new(2).await;
     let (primary, _) = cluster.join(0, "web-1").await;
-    let mut standby = cluster.open_standby(1, "web-1", 1).await;
+    let primary_master_id = 1;
+    let mut standby = cluster.open_standby(1, "web-1", primary_master_id).await;
     assert!(matches!(standby.key_status().await, KeyStatus::Accepted { .. }));
 
     // The standby session gets no jobs, is not in presence, and may not make calls.
-    let jid = cluster.submit(0, "*", 60_000).await;
+    let ttl_ms = 60_000;
+    let jid = cluster.submit(0, "*", ttl_ms).await;
     assert!(standby.receives_none(Duration::from_secs(10), is_for_primary_only).await);
     assert!(standby.ping().await);
 
     let at_m1 = (saltern_wire::api::Presence::Connected, Some(MasterId(1)));
-    eventually("it is seen where it works", || cluster.presence_of("web-1") == [at_m1, at_m1])
-        .await;
+    eventually("all masters show the minion at m1", || {
+        cluster.presence_of("web-1") == [at_m1, at_m1]
+    })
+    .await;
     let counts = cluster.masters[1].sessions.roster().counts();
     assert_eq!(counts, SessionCounts { attached: 1, accepted: 0, standby: 1 });
 
     let refused = standby.call(Call::Accept(vec![jid])).await.1;
-    assert_eq!(refused, Err(CallError::NotAccepted), "it makes no calls while it waits");
+    assert_eq!(refused, Err(CallError::NotAccepted), "a standby session may not make calls");
 
     // The minion loses its primary session and promotes the standby.
     drop(primary);
@@ -48,13 +56,15 @@ async fn a_standby_session_gets_no_jobs_and_is_not_in_presence_until_promoted() 
     assert_eq!(
         standby.wait_for_offer().await.job.decode_unverified().expect("a job").jid,
         jid,
-        "what it owes is offered at once"
+        "the open job is offered at once"
     );
     assert_eq!(standby.call(Call::Accept(vec![jid])).await.1, Ok(CallResponse::Done));
 
     let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it works now", || cluster.presence_of("web-1") == [at_m2, at_m2])
-        .await;
+    eventually("all masters show the minion at m2", || {
+        cluster.presence_of("web-1") == [at_m2, at_m2]
+    })
+    .await;
     let moves = cluster.masters[1].sessions.moves().counts();
     assert!(moves.contains(&(MoveReason::Lost, 1)), "{moves:?}");
     assert_eq!(
@@ -74,7 +84,7 @@ async fn a_standby_session_that_replaces_a_dead_primary_is_not_in_presence() {
     let mut standby = cluster.open_standby(0, "web-1", 2).await;
     standby.key_status().await;
     let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it works, by all", || {
+    eventually("all masters show the minion at m2", || {
         cluster.presence_of("web-1") == [at_m2, at_m2]
     })
     .await;
@@ -113,12 +123,17 @@ async fn a_primary_session_cannot_become_a_standby() {
     let (mut primary, _) = cluster.join(0, "web-1").await;
     let role = SessionRole::Standby { primary: MasterId(2), preferred: true };
     primary.send(ToMaster::Role(role)).await;
-    assert!(primary.wait_for_bye().await.contains("does not go back"));
+    assert!(primary.wait_for_bye().await.contains("cannot become a standby"));
 }
 
+/// Checks that standby sessions (spare connections that minions keep to a second master for
+/// failover) cannot use up a master's connections, and that they give way to primary sessions.
 #[tokio::test(start_paused = true)]
 async fn standby_sessions_leave_part_of_the_connection_limit_free() {
-    let cluster = SessionTestCluster::with_connection_limit(2, Settings::default(), 10).await;
+    let connections_max = 10;
+    let cluster =
+        SessionTestCluster::with_connection_limit(2, Settings::default(), connections_max).await;
+    let primary_master_id = 1;
     let mut primaries = Vec::new();
     for number in 0..10 {
         primaries.push(cluster.join(0, &format!("web-{number}")).await);
@@ -127,12 +142,14 @@ async fn standby_sessions_leave_part_of_the_connection_limit_free() {
     // The second master allows ten connections. It admits eight standby sessions but no ninth.
     let mut standbys = Vec::new();
     for number in 0..8 {
-        let mut minion = cluster.open_standby(1, &format!("web-{number}"), 1).await;
+        let mut minion = cluster.open_standby(1, &format!("web-{number}"), primary_master_id).await;
+
+        // The key status shows that the master has admitted the session.
         minion.key_status().await;
         standbys.push(minion);
     }
 
-    let mut late = cluster.open_standby(1, "web-8", 1).await;
+    let mut late = cluster.open_standby(1, "web-8", primary_master_id).await;
     assert!(
         late.wait_for_bye().await.contains("keeps its places"),
         "a quarter of the ten connections stays free"
@@ -145,7 +162,7 @@ async fn standby_sessions_leave_part_of_the_connection_limit_free() {
     assert_eq!(roster.counts(), SessionCounts { attached: 9, accepted: 1, standby: 8 });
 
     let (_second, _) = cluster.join(1, "db-2").await;
-    eventually("one that waits has gone", || {
+    eventually("a standby session is evicted", || {
         roster.counts() == SessionCounts { attached: 9, accepted: 2, standby: 7 }
     })
     .await;
@@ -161,6 +178,10 @@ impl Minion {
     }
 }
 
+/// Checks that `dispatch`, which asks minions to move to another master, sends a repeated request
+/// only once. The move must then appear as a single `moved` event.
+///
+/// An ordinal is the number that the cluster assigns to an accepted minion. Master index 0 is m1.
 #[tokio::test(start_paused = true)]
 async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
     let cluster = SessionTestCluster::new(2).await;
@@ -189,23 +210,27 @@ async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
                 ToMinion::Move { .. }
             ))
             .await,
-        "once"
+        "the move is requested only once"
     );
 
     assert_eq!(
         cluster.masters[1].sessions.dispatch(&[ordinal], to),
         [(ordinal, DispatchOutcome::Absent)],
-        "it is not there"
+        "the minion is not attached to m2 yet"
     );
 
     // The minion attaches to the second master before it leaves the first.
     let role = SessionRole::Primary { moved: Some(MoveReason::Asked) };
+    let incarnation = 1;
     let mut new_session =
-        Minion::attach_as(&cluster.network, 1, "web-1", key_of("web-1"), 1, role).await;
+        Minion::attach_as(&cluster.network, 1, "web-1", key_of("web-1"), incarnation, role).await;
     new_session.wait_for_grant().await;
     drop(minion);
     let at_m2 = (saltern_wire::api::Presence::Connected, Some(MasterId(2)));
-    eventually("it is seen where it went", || cluster.presence_of("web-1") == [at_m2, at_m2]).await;
+    eventually("all masters show the minion at m2", || {
+        cluster.presence_of("web-1") == [at_m2, at_m2]
+    })
+    .await;
 
     // The event stream must report a move, with no disconnection before it.
     let mut tags = Vec::new();
@@ -222,7 +247,7 @@ async fn a_requested_move_is_sent_once_and_reported_without_a_disconnect() {
     assert_eq!(moved[0]["id"], "web-1");
     assert!(
         !tags.iter().any(|tag| tag == "salt/minion/disconnected"),
-        "it was never away: {tags:?}"
+        "the minion was never reported as disconnected: {tags:?}"
     );
 }
 
@@ -234,11 +259,13 @@ async fn a_round_trip_is_seen_at_every_master() {
     let seen = || -> Vec<Option<u64>> {
         let whereabouts =
             cluster.masters.iter().map(|master| master.presence.where_is(&id("web-1")));
-        whereabouts.map(|found| found.round_trip_us).collect()
+        whereabouts.map(|presence| presence.round_trip_us).collect()
     };
     eventually("both masters know", || seen() == [Some(1_234); 2]).await;
 }
 
+/// Checks that a master gives priority to minions that fail over to it. Until all of them have
+/// promoted their standby (spare) sessions, it stops reading from sessions with job traffic.
 #[tokio::test(start_paused = true)]
 async fn during_a_failover_sessions_with_job_traffic_pause_and_idle_ones_do_not() {
     let cluster = SessionTestCluster::new(1).await;
@@ -252,12 +279,12 @@ async fn during_a_failover_sessions_with_job_traffic_pause_and_idle_ones_do_not(
     let shared = &cluster.masters[0].sessions.shared;
     shared.failover_priority.begin(1_000, shared.io.clock.monotonic());
     let (_, accepted) = busy.call(Call::Accept(vec![jid])).await;
-    accepted.expect("what was on its way is answered");
+    accepted.expect("the first call is still answered");
     busy.send_message(ToMaster::Ping { sequence: 99, round_trip_us: None }).await;
     let pong = |message: &ToMinion| matches!(message, ToMinion::Pong { .. });
     assert!(
         busy.receives_none(Duration::from_millis(500), pong).await,
-        "nothing more is read from it"
+        "the busy session's ping is not answered"
     );
 
     // The idle session is still served, and the busy one resumes once the failover is complete.
@@ -268,6 +295,6 @@ async fn during_a_failover_sessions_with_job_traffic_pause_and_idle_ones_do_not(
 
     assert!(
         !busy.receives_none(Duration::from_millis(500), pong).await,
-        "all are seated: it goes on"
+        "the session resumes after all minions have failed over"
     );
 }

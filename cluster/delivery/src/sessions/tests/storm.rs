@@ -29,11 +29,11 @@ async fn dial(
         .await
 }
 
-/// Attaches the minion `name` as a real minion would, waiting for every slot that the master
-/// assigns.
+/// Attaches the minion `name` as a real minion would, coming back later whenever the master's
+/// admission queue tells it to.
 ///
-/// Returns the number of connection attempts and the monotonic time at which the fan-out was
-/// granted.
+/// Returns the number of connection attempts and the monotonic time at which the minion was
+/// admitted.
 async fn attach_through_queue(
     network: MemoryNetwork,
     clock: Arc<dyn saltern_wire::io::Clock>,
@@ -54,6 +54,9 @@ async fn attach_through_queue(
     };
 
     let mut minion = Minion { session, sequence: 0 };
+
+    // Attach, and wait for the grant (the permission to subscribe to broadcasts), which shows that
+    // the master has admitted the minion.
     let attach = Attach {
         version: "1.0".into(),
         incarnation: 1,
@@ -70,6 +73,8 @@ async fn attach_through_queue(
     (attempts, clock.monotonic())
 }
 
+/// Checks that a master admits only `RATE` minions per second when 200 connect at once. Each of the
+/// others gets a slot, which is a time at which to come back, and is admitted then.
 #[tokio::test(start_paused = true)]
 async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
     let cluster = SessionTestCluster::with_settings(
@@ -99,12 +104,19 @@ async fn a_fleet_that_comes_at_once_gets_slots_and_no_timeouts() {
 
     assert!(
         attached.iter().all(|(attempts, _)| *attempts <= 2),
-        "once to ask and once at its slot"
+        "a minion connects at most twice: to get a time slot, and at that time"
     );
-    let took = attached.iter().map(|(_, at)| at.saturating_sub(began)).max().expect("some");
+    let took = attached
+        .iter()
+        .map(|(_, admitted_at)| admitted_at.saturating_sub(began))
+        .max()
+        .expect("the fleet is not empty");
 
     // The master admits 50 minions at once and then 50 per second, so 200 minions take about 3 s.
     assert!((2_900..=3_500).contains(&took.as_millis()), "{took:?}");
+
+    // `entered` counts the minions admitted at once, `given` the slots handed out, and `taken` the
+    // slots that were used.
     let queue = master.sessions.queue();
     assert_eq!(
         (queue.counts.entered, queue.counts.given),
@@ -132,7 +144,7 @@ async fn the_reconnect_window_is_capped_by_its_setting() {
     assert_eq!(
         master.sessions.reconnect_window().as_millis(),
         2_000,
-        "one at once, and two wait for their second"
+        "one minion fits the burst, and the other two take a second each"
     );
 
     set("reconnect_window_ms_max", 500);
@@ -141,6 +153,8 @@ async fn the_reconnect_window_is_capped_by_its_setting() {
     assert_eq!(master.sessions.reconnect_window(), Duration::ZERO);
 }
 
+/// Checks that a host that collects admission slots (times at which to come back to a busy master)
+/// without using them is reported, and does not delay a real minion.
 #[tokio::test(start_paused = true)]
 async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     let cluster = SessionTestCluster::with_settings(
@@ -150,6 +164,8 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
     .await;
     let master = &cluster.masters[0];
     master.consensus.enrol(&id("web-1"), &key_of("web-1"));
+
+    // Wait for the rate setting to take effect.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut notices = master.rejections.subscribe();
 
@@ -161,9 +177,13 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
             .dial(&Address::new("m1", 4506))
             .await
             .expect("it listens");
+
+        // The first handshake message is an arbitrary 32-byte key, followed by the version.
         let mut hello = vec![7; 32];
         hello.push(saltern_wire::handshake::SESSION_VERSION);
         link.sender.send(hello.into()).await.expect("it listens");
+
+        // Wait for the master's response, whatever it is.
         let _ = link.receiver.recv().await;
         drop(link);
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -182,6 +202,8 @@ async fn a_source_that_hoards_slots_is_named_and_delays_no_minion() {
         "web-1".into(),
     )
     .await;
-    assert_eq!(attempts, 1, "there was room: {:?}", master.sessions.queue());
+    assert_eq!(attempts, 1, "the minion was made to wait: {:?}", master.sessions.queue());
+
+    // The rogue host holds only a few slots, despite its 1,500 connections.
     assert!(master.sessions.queue().waiting <= 16, "{:?}", master.sessions.queue());
 }

@@ -36,14 +36,20 @@ fn is_keepalive(message: &ToMinion) -> bool {
     matches!(message, ToMinion::Keepalive(_))
 }
 
+/// Checks the fallback for a minion that cannot reach the fan-out, the master's broadcast channel.
+/// Wide jobs (those with many targets) and keepalives are normally broadcast. This minion must get
+/// them through its own session instead.
+///
+/// `report` builds the message in which a minion reports its fan-out error, or `None` for success.
 #[tokio::test(start_paused = true)]
 async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() {
     let (cluster, mut minions) = fleet().await;
     let moment = Duration::from_millis(100);
+    let ttl_ms = 600_000;
 
     // When the minion reports a fan-out error, the master sends a keepalive at once and offers the
     // missed job.
-    let missed = cluster.submit(0, "*", 600_000).await;
+    let missed = cluster.submit(0, "*", ttl_ms).await;
     assert!(minions[0].receives_none(moment, is_offer).await, "the job went over the fan-out");
 
     minions[0].send(report(Some("refused"))).await;
@@ -58,7 +64,7 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
     );
 
     // Later jobs and keepalives also go through the session, but only for this minion.
-    cluster.submit(0, "*", 600_000).await;
+    cluster.submit(0, "*", ttl_ms).await;
     assert!(!minions[0].receives_none(moment, is_offer).await);
     assert!(!minions[0].receives_none(Duration::from_secs(6), is_keepalive).await);
     assert!(
@@ -67,10 +73,11 @@ async fn wide_jobs_go_through_the_session_until_the_minion_reaches_the_fanout() 
             .await
     );
 
-    // Once the minion reaches the fan-out again, the session no longer carries them.
+    // Once the minion reaches the fan-out again, the session no longer carries them. The ping makes
+    // sure that the master has processed the report.
     minions[0].send(report(None)).await;
     minions[0].ping().await;
-    cluster.submit(0, "*", 600_000).await;
+    cluster.submit(0, "*", ttl_ms).await;
     assert!(
         minions[0]
             .receives_none(Duration::from_secs(6), |message| is_offer(message)

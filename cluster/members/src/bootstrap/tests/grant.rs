@@ -82,8 +82,9 @@ impl FirstMaster {
             effects: broadcast::Sender::new(16),
         };
 
-        let proposal = read_pending_proposal(&SystemDisk, dir).expect("read").expect("there");
-        first_master.apply(proposal).applied.expect("a fresh truth");
+        let proposal =
+            read_pending_proposal(&SystemDisk, dir).expect("read").expect("a pending proposal");
+        first_master.apply(proposal).applied.expect("empty tables accept the bootstrap");
         Arc::new(first_master)
     }
 
@@ -93,7 +94,7 @@ impl FirstMaster {
         let payload = Payload::Proposal(Arc::new(proposal));
         let item = CommittedEntry { index: *next, position: next.to_be_bytes().to_vec(), payload };
         *next += 1;
-        let entry = self.tables.apply(&[item]).expect("the log is whole").remove(0);
+        let entry = self.tables.apply(&[item]).expect("the entry is applied").remove(0);
         Committed { revision: entry.revision, time: entry.time, applied: entry.applied }
     }
 
@@ -118,7 +119,7 @@ impl FirstMaster {
     /// master and its CA.
     pub(super) async fn create_join_token(&self, uses: u32, addresses: Vec<Address>) -> String {
         let request = JoinTokenRequest { ttl_ms: 60_000, uses };
-        let request_id = RequestId::from_bytes([u8::try_from(uses).expect("few"); 16]);
+        let request_id = RequestId::from_bytes([u8::try_from(uses).expect("the number fits"); 16]);
         let (view, _) = grant::create_token(self, None, &self.credentials, &request, request_id)
             .await
             .expect("a token");
@@ -127,8 +128,8 @@ impl FirstMaster {
             .expect("a retry");
         assert_eq!(view, again, "a retry prints the same token");
 
-        let mut token = token::read(&view.token).expect("whole");
-        assert_eq!(token.addresses, [self.credentials.endpoints.api.clone()]);
+        let mut token = token::read(&view.token).expect("it decodes");
+        assert_eq!(token.addresses, std::slice::from_ref(&self.credentials.endpoints.api));
         assert_eq!(token.ca_fingerprint, self.credentials.ca_fingerprint());
 
         token.addresses = addresses;
@@ -177,7 +178,9 @@ impl Replica for FirstMaster {
         let changes_master_list = matches!(command, Command::Master(MasterCommand::Plan { .. }));
         let racing_command = self.racing_command.lock().take_if(|_| changes_master_list);
         if let Some(racing_command) = racing_command {
-            self.apply(proposal(None, racing_command)).applied.expect("it came first");
+            self.apply(proposal(None, racing_command))
+                .applied
+                .expect("the racing command is accepted");
         }
 
         Ok(self.apply(proposal(request, command)))
@@ -196,7 +199,7 @@ async fn handle_join(
     let request_id = headers
         .get(REQUEST_HEADER)
         .and_then(|text| text.to_str().ok()?.parse().ok())
-        .expect("a name");
+        .expect("a request id");
     let to_response = |error: ApiError| {
         (StatusCode::from_u16(error.code.status()).expect("a status"), Json(ApiErrorBody { error }))
     };
@@ -252,6 +255,8 @@ pub(super) async fn join_as(name: &str, home: &Path, token: &str) -> Result<Join
     join(&config, token, &SystemDisk, &SystemEntropy).await
 }
 
+/// Checks a join from end to end: a machine presents a join token to the first master, and gets an
+/// id and its credentials. The token works only as many times as it allows.
 #[tokio::test]
 async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     let home = tempfile::tempdir().expect("a directory");
@@ -262,13 +267,14 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
 
     // Nothing listens at the token's first address, so the join must try the second.
     let addresses = vec![Address::new("127.0.0.1", 1), address];
-    let token = first_master.create_join_token(2, addresses).await;
+    let uses = 2;
+    let token = first_master.create_join_token(uses, addresses).await;
 
     // The new master gets the next id, the state secret and a complete data directory.
     let joined = join_as("m2", home.path(), &token).await.expect("joined");
     assert_eq!((joined.cluster, joined.master), (first_master.credentials.cluster, MasterId(2)));
     let credentials =
-        Credentials::load(&SystemDisk, &home.path().join("m2")).expect("a whole directory");
+        Credentials::load(&SystemDisk, &home.path().join("m2")).expect("complete credentials");
     assert_eq!(*credentials.state_secret, *first_master.credentials.state_secret);
     assert_eq!(
         file_names(&home.path().join("m2")),
@@ -295,7 +301,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
         [(MasterId(1), "m1", MasterState::Active), (MasterId(2), "m2", MasterState::Joining)]
     );
     assert_eq!(
-        credentials.master_list.decode_unverified().expect("whole").version,
+        credentials.master_list.decode_unverified().expect("it decodes").version,
         master_list.version
     );
 
@@ -306,7 +312,7 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     assert!(error.to_string().contains("m1") && error.exit_code() == 1, "{error}");
     assert!(!other.exists());
 
-    // The token allows exactly two joins.
+    // The token allows exactly two joins. Exit code 77 means that permission was denied.
     join_as("m3", home.path(), &token).await.expect("the second use");
     let error = join_as("m4", home.path(), &token).await.expect_err("no use is left");
     assert!(
@@ -354,11 +360,15 @@ fn joiner_of(dir: &Path, name: &str, identity: &Identity) -> Joiner {
     bootstrap::joiner(&config, identity, saltern_wire::feature_level::LEVEL)
 }
 
+/// Checks that a joining master may repeat its join request to correct its entry in the master
+/// list, but only until it has become active.
 #[tokio::test]
 async fn a_repeated_join_cannot_change_an_active_master() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let token = token::read(&first_master.create_join_token(1, Vec::new()).await).expect("whole");
+    let uses = 1;
+    let token =
+        token::read(&first_master.create_join_token(uses, Vec::new()).await).expect("it decodes");
     let identity = Identity::from_seed([5; 32]);
     let request_join = async |joiner: Joiner| {
         let request = JoinRequest::new(token.secret.clone(), joiner, &identity);
@@ -390,32 +400,42 @@ async fn a_repeated_join_cannot_change_an_active_master() {
         .await
         .expect("written")
         .applied
-        .expect("in place");
+        .expect("the list is installed");
 
-    let error = request_join(joiner_of(home.path(), "m2", &identity)).await.expect_err("it serves");
+    let error = request_join(joiner_of(home.path(), "m2", &identity))
+        .await
+        .expect_err("the master is already active");
     assert_eq!(error.code, ApiErrorCode::Denied, "{error}");
     assert_eq!(first_master.master_list(), next);
 }
 
+/// Checks how the first master handles join requests: a repeated one gets the same grant, and
+/// malformed or unauthorised ones are rejected. Also checks the limits of a join token.
 #[tokio::test]
 async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
     let home = tempfile::tempdir().expect("a directory");
     let first_master = FirstMaster::new(&home.path().join("m1"));
-    let token = token::read(&first_master.create_join_token(1, Vec::new()).await).expect("whole");
+    let uses = 1;
+    let token =
+        token::read(&first_master.create_join_token(uses, Vec::new()).await).expect("it decodes");
 
     let own_identity = Identity::from_seed([5; 32]);
     let joiner = joiner_of(home.path(), "m2", &own_identity);
-    let request_join = async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, name| {
-        let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
-        let applicant = grant::validate_join(&*first_master, &request).await?;
-        grant::issue(
-            &*first_master,
-            &first_master.credentials,
-            &applicant,
-            Some(RequestId::from_bytes([name; 16])),
-        )
-        .await
-    };
+
+    // Signs a join request with `identity` and submits it. The last argument selects the request
+    // id.
+    let request_join =
+        async |joiner: &Joiner, identity: &Identity, secret: &JoinSecret, request_id_byte| {
+            let request = JoinRequest::new(secret.clone(), joiner.clone(), identity);
+            let applicant = grant::validate_join(&*first_master, &request).await?;
+            grant::issue(
+                &*first_master,
+                &first_master.credentials,
+                &applicant,
+                Some(RequestId::from_bytes([request_id_byte; 16])),
+            )
+            .await
+        };
 
     // Two requests with the same key get the same id and the same master list.
     let (first, _) =
@@ -470,7 +490,9 @@ async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
         (&joiner, &stranger, &token.secret),
         (&joiner, &own_identity, &guess),
     ] {
-        let error = request_join(joiner, identity, secret, 14).await.expect_err("a stranger");
+        let error = request_join(joiner, identity, secret, 14)
+            .await
+            .expect_err("the request is unauthorised");
         assert_eq!(error.code, ApiErrorCode::Denied, "{error}");
     }
 
@@ -479,16 +501,16 @@ async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
     // A token needs a lifetime within the limit and at least one use.
     for (ttl_ms, uses) in [(0, 1), (grant::TOKEN_TTL_MS_MAX + 1, 1), (1, 0)] {
         let token_request = JoinTokenRequest { ttl_ms, uses };
-        let name = RequestId::from_bytes([9; 16]);
+        let request_id = RequestId::from_bytes([9; 16]);
         let error = grant::create_token(
             &*first_master,
             None,
             &first_master.credentials,
             &token_request,
-            name,
+            request_id,
         )
         .await
-        .expect_err("no such token");
+        .expect_err("the token request is invalid");
         assert_eq!(error.code, ApiErrorCode::Invalid, "{error}");
     }
 }

@@ -49,6 +49,11 @@ fn file_names(dir: &Path) -> Vec<String> {
     names
 }
 
+/// Checks everything that `init` writes for the first master of a new cluster: its credentials, an
+/// API token, and the proposal that becomes the first command in the Raft log.
+///
+/// The state secret is the key that encrypts secrets in the replicated state. `secret_check`
+/// identifies that key without revealing it.
 #[test]
 fn init_creates_a_data_directory_that_a_master_can_start_from() {
     let home = tempfile::tempdir().expect("a directory");
@@ -68,7 +73,9 @@ fn init_creates_a_data_directory_that_a_master_can_start_from() {
     }
 
     assert_eq!(std::fs::metadata(&dir).expect("metadata").permissions().mode() & 0o777, 0o700);
-    let token = api_token(&SystemDisk, &dir.join("api.token")).expect("read").expect("there");
+    let token = api_token(&SystemDisk, &dir.join("api.token"))
+        .expect("read")
+        .expect("the token file exists");
     assert_eq!(token.len(), 64);
 
     // The proposal that waits for the first start bootstraps the cluster.
@@ -100,8 +107,8 @@ fn init_creates_a_data_directory_that_a_master_can_start_from() {
         master_list.masters.iter().map(|master| (master.id, master.state)).collect();
     assert_eq!(states, [(MasterId(1), MasterState::Active)]);
 
-    // Settling removes the pending proposal.
-    remove_pending_proposal(&SystemDisk, &dir).expect("settled");
+    // Once it has been removed, the proposal is no longer pending.
+    remove_pending_proposal(&SystemDisk, &dir).expect("the proposal is removed");
     assert_eq!(read_pending_proposal(&SystemDisk, &dir).expect("read"), None);
 }
 
@@ -116,8 +123,8 @@ fn init_refuses_a_directory_with_anything_in_it() {
     assert_eq!(file_names(&dir), before);
 
     let other = home.path().join("other");
-    std::fs::create_dir_all(other.join("log")).expect("made");
-    let error = bootstrap_in(&other).expect_err("something is there");
+    std::fs::create_dir_all(other.join("log")).expect("the directory is created");
+    let error = bootstrap_in(&other).expect_err("the directory is not empty");
     assert!(matches!(&error, BootstrapError::Occupied { found, .. } if found == "log"), "{error}");
     assert_eq!(file_names(&other), ["log"]);
 }
@@ -130,7 +137,7 @@ fn init_succeeds_over_the_leftovers_of_an_interrupted_init() {
     std::fs::remove_file(dir.join("master.json")).expect("the last file was not written");
     std::fs::write(dir.join("tls.pem.tmp~"), "torn").expect("a torn write");
     let bootstrapped = bootstrap_in(&dir).expect("bootstrapped again");
-    let credentials = Credentials::load(&SystemDisk, &dir).expect("whole");
+    let credentials = Credentials::load(&SystemDisk, &dir).expect("the credentials are complete");
     assert_eq!(credentials.cluster, bootstrapped.cluster);
     assert!(read_pending_proposal(&SystemDisk, &dir).expect("read").is_some());
 }
@@ -199,7 +206,7 @@ fn a_damaged_token_is_rejected_by_the_parser() {
     for at in 0..text.len() {
         let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };
         let altered = format!("{}{other}{}", &text[..at], &text[at + 1..]);
-        assert!(token::read(&altered).is_err(), "letter {at}");
+        assert!(token::read(&altered).is_err(), "character {at}");
     }
 }
 
@@ -262,6 +269,6 @@ async fn a_join_rejects_a_master_with_another_ca() {
 
     let error = joined.expect_err("another CA").to_string();
     assert!(error.contains("UnknownIssuer"), "{error}");
-    assert!(served.is_err(), "the stranger heard nothing of the token");
+    assert!(served.is_err(), "the handshake fails before the token is sent");
     assert!(!dir.exists());
 }

@@ -91,7 +91,7 @@ impl RejoinCluster {
         // Use a loopback address that no other test cluster has, in this process or in another.
         let [_, _, high, low] = std::process::id().to_be_bytes();
         let cluster_number =
-            u8::try_from(CLUSTERS_CREATED.fetch_add(1, Ordering::SeqCst)).expect("few");
+            u8::try_from(CLUSTERS_CREATED.fetch_add(1, Ordering::SeqCst)).expect("the number fits");
         let interface = std::net::IpAddr::from([127, 0x40 | high, low, 100 + cluster_number]);
         let config = config(&home.path().join("m1"));
         let mesh_advertise = Address::new(interface.to_string(), config.mesh_port);
@@ -135,7 +135,7 @@ impl RejoinCluster {
     /// timestamp `offset_micros` microseconds from now.
     fn quarantine(&self, offset_micros: u64) {
         for name in ["log", "state", "snapshots"] {
-            std::fs::create_dir_all(self.dir().join(name)).expect("made");
+            std::fs::create_dir_all(self.dir().join(name)).expect("the directory is created");
             std::fs::write(self.dir().join(name).join("rows"), "doubtful").expect("written");
         }
 
@@ -165,10 +165,11 @@ impl RejoinCluster {
     /// suspect data has been moved aside, and the master list has the new id.
     fn assert_rejoined_as(&self, rejoined: &Rejoined, master: u64) {
         assert_eq!(rejoined.master, MasterId(master));
-        let credentials = Credentials::load(&SystemDisk, &self.dir()).expect("a whole directory");
+        let credentials =
+            Credentials::load(&SystemDisk, &self.dir()).expect("complete credentials");
         assert_eq!((credentials.master, credentials.name.as_str()), (MasterId(master), "m2"));
         for name in ["log", "state", "snapshots", "mark", QUARANTINE_FILE] {
-            assert!(!self.dir().join(name).exists(), "{name} stays in the way");
+            assert!(!self.dir().join(name).exists(), "{name} was not moved aside");
             assert!(rejoined.quarantine_dir.join(name).exists(), "{name} is gone");
         }
 
@@ -223,12 +224,13 @@ async fn the_old_key_of_a_replaced_master_cannot_impersonate_its_successor() {
     let cluster = RejoinCluster::new(0).await;
     cluster.quarantine(0);
     cluster.listen().await;
-    let old = Credentials::load(&SystemDisk, &cluster.dir()).expect("a whole directory");
+    let old = Credentials::load(&SystemDisk, &cluster.dir()).expect("complete credentials");
     cluster.rejoin_on(&SystemDisk).await.expect("rejoined");
 
     // Claim the successor's name and public key, but sign the request with the old key.
     let first_master = &*cluster.peer.first_master;
-    let successor = first_master.master_list().master(MasterId(3)).cloned().expect("it came back");
+    let successor =
+        first_master.master_list().master(MasterId(3)).cloned().expect("the successor is listed");
     let joiner = Joiner {
         name: successor.name,
         public_key: successor.public_key,
@@ -240,7 +242,7 @@ async fn the_old_key_of_a_replaced_master_cannot_impersonate_its_successor() {
 
     let request = RejoinRequest::new(old.master, joiner, &old.identity);
     let Err(failure) = grant::validate_rejoin(first_master, old.master, &request) else {
-        panic!("it was let in")
+        panic!("the forged request was accepted")
     };
 
     assert_eq!(failure.code, ApiErrorCode::Denied, "{failure}");
@@ -287,6 +289,9 @@ impl Disk for WriteLimitedDisk {
     }
 }
 
+/// Checks that a rejoin survives a disk failure at any of its writes. In a rejoin, a master that
+/// was quarantined for damaged data returns to its cluster under a new id. A retry must finish the
+/// rejoin without taking yet another id.
 #[tokio::test]
 async fn a_rejoin_interrupted_at_any_write_resumes_and_uses_only_one_id() {
     let cluster = RejoinCluster::new(0).await;
@@ -294,30 +299,37 @@ async fn a_rejoin_interrupted_at_any_write_resumes_and_uses_only_one_id() {
 
     // Allow one more write in each round, until the rejoin completes at the first attempt. Each
     // round must use exactly one new master id.
-    let mut master = 2;
-    for writes in 0.. {
+    let mut expected_id = 2;
+    for allowed_writes in 0.. {
         // The directory for the suspect data is named after the quarantine's time, so the rounds
         // are one second apart.
-        cluster.quarantine(writes * 1_000_000);
+        cluster.quarantine(allowed_writes * 1_000_000);
         let result = cluster
-            .rejoin_on(&WriteLimitedDisk(AtomicUsize::new(usize::try_from(writes).expect("few"))))
+            .rejoin_on(&WriteLimitedDisk(AtomicUsize::new(
+                usize::try_from(allowed_writes).expect("the number fits"),
+            )))
             .await;
-        master += 1;
+        expected_id += 1;
 
         match result {
             Ok(rejoined) => {
-                cluster.assert_rejoined_as(&rejoined, master);
-                assert!(writes > 10, "{writes} writes are too few for all of it");
+                cluster.assert_rejoined_as(&rejoined, expected_id);
+                assert!(
+                    allowed_writes > 10,
+                    "{allowed_writes} writes are too few for a complete rejoin"
+                );
                 break;
             }
             Err(_) => {
-                let rejoined =
-                    cluster.rejoin_on(&SystemDisk).await.expect("the second time there is room");
-                cluster.assert_rejoined_as(&rejoined, master);
+                let rejoined = cluster
+                    .rejoin_on(&SystemDisk)
+                    .await
+                    .expect("the retry succeeds without a write limit");
+                cluster.assert_rejoined_as(&rejoined, expected_id);
             }
         }
 
-        assert!(writes < 40, "it never gets to its end");
+        assert!(allowed_writes < 40, "the rejoin never completes");
     }
 
     cluster.stop.cancel();

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// The maximum number of messages in flight on a link that a drill has slowed down. This is about
-/// one second of a busy append stream. Beyond it, the sender blocks.
+/// The maximum number of messages in flight on a link between masters that an injected fault has
+/// slowed down. This is about one second of busy log replication. Beyond it, the sender blocks.
 const IN_FLIGHT_MAX: usize = 4096;
 
-/// A transport to other masters whose links a drill can cut or slow down.
+/// A transport to other masters whose links a fault-injection drill can cut or slow down.
 pub struct DrillMesh {
     inner: Arc<dyn MeshTransport>,
     drill: Drill,
@@ -79,8 +79,8 @@ fn wrap_link(link: Link, peer: MasterId, drill: &Drill) -> Link {
     Link { sender: Box::new(sender), receiver: Box::new(receiver), peer: address }
 }
 
-/// The receiving half of a mesh link. It holds messages back while a drill cuts the incoming
-/// direction.
+/// The receiving half of a link between masters. It holds messages back while an injected fault
+/// cuts the incoming direction.
 struct MeshLinkReceiver {
     inner: Box<dyn LinkReceiver>,
     /// A message that has arrived but is not delivered yet. It is stored here so that cancelling
@@ -113,7 +113,8 @@ impl LinkReceiver for MeshLinkReceiver {
 /// A message on a slow link, preceded by the monotonic time at which to send it.
 type DelayedMessage = (Duration, Bytes);
 
-/// The way in which a mesh link that is subject to drills sends its messages.
+/// The way in which a link between masters sends its messages, depending on whether an injected
+/// fault has ever delayed it.
 enum Forwarding {
     /// Messages are sent immediately. The link has never been slowed down.
     Direct(Box<dyn LinkSender>),
@@ -124,8 +125,8 @@ enum Forwarding {
     Closed,
 }
 
-/// The sending half of a mesh link. It blocks while a drill cuts the outgoing direction, and delays
-/// messages while a drill slows the link down.
+/// The sending half of a link between masters. It blocks while an injected fault cuts the outgoing
+/// direction, and delays messages while a fault slows the link down.
 struct MeshLinkSender {
     forwarding: Forwarding,
     peer: MasterId,
@@ -135,6 +136,9 @@ struct MeshLinkSender {
 
 #[async_trait::async_trait]
 impl LinkSender for MeshLinkSender {
+    /// Sends `message` to the peer, subject to the faults that a drill (a fault-injection exercise)
+    /// has injected. Waits while the outgoing link is cut, and delays the message while the link is
+    /// slow.
     async fn send(&mut self, message: Bytes) -> Result<(), TransportError> {
         let peer = self.peer;
         self.drill

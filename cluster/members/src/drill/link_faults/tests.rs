@@ -54,7 +54,7 @@ fn drill_with_link() -> (Drill, Link, mpsc::Receiver<Bytes>, mpsc::Sender<Bytes>
     let link = wrap_link(link, PEER, &drill);
     drill
         .with_faults(|active_faults, now| active_faults.begin("d", "t", 60_000, now))
-        .expect("free");
+        .expect("no other drill holds the lease");
     (drill, link, peer_receiver, peer_sender)
 }
 
@@ -71,6 +71,8 @@ fn cut(direction: Direction) -> Fault {
     Fault::Cut { peers: ["m2".to_owned()].into(), direction, minions: false }
 }
 
+/// Checks that a one-way cut, injected by a drill (a fault-injection exercise), holds outgoing
+/// messages back instead of dropping them.
 #[tokio::test]
 async fn messages_held_back_by_a_cut_arrive_in_order_when_it_ends() {
     let (drill, mut link, mut peer_receiver, peer_sender) = drill_with_link();
@@ -78,11 +80,12 @@ async fn messages_held_back_by_a_cut_arrive_in_order_when_it_ends() {
     assert_eq!(peer_receiver.recv().await.as_deref(), Some(&b"1"[..]));
 
     // Cutting the outgoing direction does not affect incoming messages.
-    inject(&drill, cut(Direction::Out), 60_000);
+    let duration_ms = 60_000;
+    inject(&drill, cut(Direction::Out), duration_ms);
     peer_sender.send(Bytes::from_static(b"heard")).await.expect("open");
     let received = tokio::time::timeout(ARRIVAL_TIMEOUT, link.receiver.recv())
         .await
-        .expect("it still hears")
+        .expect("incoming messages still arrive")
         .expect("open");
     assert_eq!(&received[..], b"heard");
 
@@ -100,14 +103,15 @@ async fn messages_held_back_by_a_cut_arrive_in_order_when_it_ends() {
     );
     drill
         .with_faults(|active_faults, now| active_faults.revert("d", now))
-        .expect("it has the lease");
+        .expect("the drill holds the lease");
     for message in ["2", "3"] {
-        let arrived =
-            tokio::time::timeout(ARRIVAL_TIMEOUT, peer_receiver.recv()).await.expect("it goes on");
+        let arrived = tokio::time::timeout(ARRIVAL_TIMEOUT, peer_receiver.recv())
+            .await
+            .expect("the held message arrives");
         assert_eq!(arrived.as_deref(), Some(message.as_bytes()));
     }
 
-    sending.await.expect("said");
+    sending.await.expect("the sending task finishes");
 }
 
 #[tokio::test]
@@ -117,7 +121,7 @@ async fn a_held_message_survives_a_cancelled_recv_and_arrives_when_the_cut_expir
     peer_sender.send(Bytes::from_static(b"word")).await.expect("open");
     assert!(
         tokio::time::timeout(QUIET_PERIOD, link.receiver.recv()).await.is_err(),
-        "it hears nothing"
+        "incoming messages are held back"
     );
 
     let stop = tokio_util::sync::CancellationToken::new();
@@ -130,7 +134,7 @@ async fn a_held_message_survives_a_cancelled_recv_and_arrives_when_the_cut_expir
     assert_eq!(drill.with_faults(|active_faults, _| active_faults.automatic_reverts()), 1);
 
     stop.cancel();
-    expiry_task.await.expect("it ends");
+    expiry_task.await.expect("the expiry task finishes");
 }
 
 #[tokio::test]

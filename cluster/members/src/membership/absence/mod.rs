@@ -80,6 +80,7 @@ pub fn plan_replacement(
     };
     let absent = view.master_list.masters.iter().find(is_overdue)?;
 
+    // A learner keeps up if its replicated log is at most `LAG_MAX` entries behind the leader's.
     let keeps_up = |record: &MasterRecord| {
         let matched = view.group.matched.get(&record.id).copied().flatten();
         matched.is_some_and(|index| index + LAG_MAX >= view.group.last_log)

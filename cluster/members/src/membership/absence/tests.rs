@@ -43,7 +43,11 @@ fn a_dead_voter_is_replaced_by_a_learner_of_its_region_only_if_enabled() {
     let desired = master_list(&[1, 2, 3], &[4]);
     let expected = vec![(1, Role::Voter), (2, Role::Voter), (3, Role::Learner), (4, Role::Voter)];
     assert_eq!(roles_after_replacement(&settings(), 60, &desired), Some(expected));
-    assert_eq!(roles_after_replacement(&settings(), 59, &desired), None, "it may come back");
+    assert_eq!(
+        roles_after_replacement(&settings(), 59, &desired),
+        None,
+        "the timeout has not passed"
+    );
     assert_eq!(
         roles_after_replacement(&Settings { auto_replace: false, ..settings() }, 600, &desired),
         None
@@ -51,7 +55,7 @@ fn a_dead_voter_is_replaced_by_a_learner_of_its_region_only_if_enabled() {
     assert_eq!(
         roles_after_replacement(&Settings { min_voters: 4, ..settings() }, 60, &desired),
         None,
-        "three would answer"
+        "only three voters would be reachable"
     );
 
     let mut elsewhere = desired;
@@ -59,7 +63,7 @@ fn a_dead_voter_is_replaced_by_a_learner_of_its_region_only_if_enabled() {
     assert_eq!(
         roles_after_replacement(&settings(), 60, &elsewhere),
         None,
-        "it is of another region"
+        "the learner is in another region"
     );
 }
 
@@ -79,6 +83,6 @@ fn absence_restarts_after_one_response_or_a_stall_of_the_leader() {
     assert_eq!(
         absences.absent_for(MasterId(2), SECOND * 600),
         Some(Duration::ZERO),
-        "it was the leader that was away"
+        "a stall of the leader resets the absence"
     );
 }

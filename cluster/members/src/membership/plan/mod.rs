@@ -74,16 +74,16 @@ impl ClusterSituation<'_> {
             Err(error) => return Err(error),
         };
 
-        let mut draft = PlanBuilder::new(self, change, subject);
+        let mut builder = PlanBuilder::new(self, change, subject);
         match change {
-            MemberChange::Promote => draft.promote(),
-            MemberChange::Demote => draft.demote(),
-            MemberChange::Remove => draft.remove(),
-            MemberChange::Drain => draft.drain(),
-            MemberChange::Undrain => draft.undrain(),
+            MemberChange::Promote => builder.promote(),
+            MemberChange::Demote => builder.demote(),
+            MemberChange::Remove => builder.remove(),
+            MemberChange::Drain => builder.drain(),
+            MemberChange::Undrain => builder.undrain(),
         }
 
-        Ok(draft.finish())
+        Ok(builder.finish())
     }
 
     /// Returns the current voters without those that the master list has already demoted or
@@ -173,8 +173,8 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Plans to make the master a voter. Refuses if the voter limit is reached or the master is
-    /// unreachable.
+    /// Plans to make the master `self.subject` a voter. Refuses if the voter limit is reached or
+    /// the master is unreachable. The plan's steps and warnings are shown to the operator.
     fn promote(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
@@ -260,8 +260,8 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Plans to remove the master from the cluster. Refuses if it is the only master, or if the
-    /// remaining voters could not work without it.
+    /// Plans to remove the master `self.subject` from the cluster. Refuses if it is the only
+    /// master, or if the remaining voters could not work without it.
     fn remove(&mut self) {
         let subject = self.subject;
         let name = &self.subject.name;
@@ -305,6 +305,8 @@ impl<'a> PlanBuilder<'a> {
             ));
         }
 
+        // The removed master knows the state secret, the key that encrypts secrets in the
+        // replicated state and from which join tokens are derived.
         self.steps.push(
             "the remaining masters get a new state secret; join tokens that were not used yet end"
                 .into(),
@@ -346,6 +348,8 @@ impl<'a> PlanBuilder<'a> {
             return;
         }
 
+        // The drain is allowed. Describe its steps for the operator, and mark the master in the
+        // master list.
         self.add_hand_over_step();
         let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
@@ -418,6 +422,7 @@ impl<'a> PlanBuilder<'a> {
             return false;
         }
 
+        // The tolerance is the number of further voters that may fail without losing the quorum.
         if self.tolerance_after() < self.tolerance_before() {
             let before = self.tolerance_before();
             let after = self.tolerance_after();

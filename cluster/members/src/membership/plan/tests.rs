@@ -26,7 +26,7 @@ fn planned(
     change: MemberChange,
     name_or_id: &str,
 ) -> MembershipPlan {
-    situation.plan(change, name_or_id).expect("it is there")
+    situation.plan(change, name_or_id).expect("the master exists")
 }
 
 /// Asserts that `plan` is refused and changes nothing, and returns the reason.
@@ -35,6 +35,10 @@ fn refusal_reason(plan: &MembershipPlan) -> &str {
     plan.view.refused.as_deref().expect("refused")
 }
 
+/// Checks that a demotion or removal is refused if too few reachable voters would remain.
+///
+/// `master_list` takes the ids of the voters and of the learners. `situation` takes that list, the
+/// ids of the current voters, and the ids of the reachable masters.
 #[test]
 fn a_change_that_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
     // With m3 dead, the cluster cannot do without m2.
@@ -50,10 +54,11 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
         );
     }
 
-    // The dead master itself can be removed.
+    // The dead master itself can be removed. The cluster tolerates no further failure, before or
+    // after.
     let plan = planned(&one_dead, MemberChange::Remove, "m3");
     assert_eq!(plan.view.tolerance, (0, 0));
-    assert_eq!(plan.next.expect("the dead one may go").masters.len(), 2);
+    assert_eq!(plan.next.expect("the dead master can be removed").masters.len(), 2);
 
     // The last voter can be neither demoted nor removed, even if a learner remains.
     let one = master_list(&[1], &[]);
@@ -82,12 +87,15 @@ fn promotion_and_demotion_report_the_fault_tolerance() {
     let desired = master_list(&[1, 2, 3, 4], &[5]);
     let all = situation(&desired, &[1, 2, 3, 4], &[1, 2, 3, 4, 5]);
     let promotion = planned(&all, MemberChange::Promote, "m5");
+
+    // The tolerated failures rise from 1 to 2, with five voters afterwards. The plan is based on
+    // generation 1, version 7 of the master list.
     assert_eq!(
         (promotion.view.tolerance, promotion.view.voters.1.len(), promotion.view.master_list),
         ((1, 2), 5, (1, 7))
     );
 
-    let next = promotion.next.expect("a directory");
+    let next = promotion.next.expect("a new master list");
     assert_eq!(
         (next.version, next.master(MasterId(5)).map(|master| master.role)),
         (8, Some(Role::Voter))

@@ -4,7 +4,8 @@
 use super::super::tests::{edit_master, group, ids, master_list};
 use super::*;
 
-/// Returns the next step that the leader, master 1, would take.
+/// Returns the next membership step that the leader, master 1, would take if only the masters with
+/// the `reachable` ids respond.
 fn decide(
     master_list: &MasterList,
     group: &LeaderState,
@@ -51,7 +52,7 @@ fn a_joiner_becomes_a_learner_then_a_voter_then_active() {
 
     let mut lagging = group(&[1], &[2]);
     lagging.matched.insert(MasterId(2), Some(10_000 - LAG_MAX - 1));
-    assert_eq!(decide(&desired, &lagging, &[1, 2]), Ok(None), "it catches up");
+    assert_eq!(decide(&desired, &lagging, &[1, 2]), Ok(None), "a lagging learner is not promoted");
 
     // A learner that has caught up is promoted, unless it is ineligible.
     assert_eq!(
@@ -106,11 +107,15 @@ fn a_leaving_leader_hands_over_to_a_caught_up_voter_that_is_not_draining() {
     lagging.matched.insert(MasterId(2), Some(1));
     for desired in [&removed, &demoted, &draining] {
         assert_eq!(successor_id(desired, &group(&[1, 2, 3], &[])), 2);
-        assert_eq!(successor_id(desired, &lagging), 3, "the other one keeps up");
+        assert_eq!(successor_id(desired, &lagging), 3, "m2 lags, so m3 is chosen");
     }
 
     edit_master(&mut demoted, 2, |master| master.state = MasterState::Draining);
-    assert_eq!(successor_id(&demoted, &group(&[1, 2, 3], &[])), 3, "the other one stays");
+    assert_eq!(
+        successor_id(&demoted, &group(&[1, 2, 3], &[])),
+        3,
+        "m2 is draining, so m3 is chosen"
+    );
 }
 
 #[test]
@@ -150,7 +155,7 @@ fn a_step_reports_its_resulting_voters_so_that_they_can_be_probed_first() {
     assert_eq!(
         ReconcileStep::Remove(MasterId(4)).voters_after(&three),
         None,
-        "a learner's vote is not missed"
+        "removing a learner does not change the voters"
     );
     assert_eq!(ReconcileStep::LeaveJointConsensus.voters_after(&three), None);
 

@@ -17,7 +17,7 @@ use saltern_wire::cast;
 use saltern_wire::profile::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A master of the cluster, as input for a forecast.
+/// A master of the cluster, as input for forecasting the effect of losing masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForecastMember {
     /// The master's id.
@@ -36,7 +36,7 @@ pub struct ForecastMember {
     pub minions: u64,
 }
 
-/// The current state of the cluster, as input for a forecast.
+/// The current state of the cluster, as input for forecasting the effect of losing masters.
 #[derive(Debug, Clone)]
 pub struct ForecastInput<'a> {
     /// All masters of the cluster.
@@ -51,7 +51,7 @@ pub struct ForecastInput<'a> {
     pub preferred_region: &'a str,
 }
 
-/// A set of masters whose loss a forecast assumes.
+/// A set of masters that a what-if forecast assumes to fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
     /// Every master of a region.
@@ -76,7 +76,8 @@ pub enum LossError {
     /// No master matches the named region, zone or master.
     #[error("no master is in {kind} {name:?}; there are {known}")]
     NoMatch {
-        /// `region`, `zone` or `the cluster under the name`.
+        /// The kind of name, worded to fit the message: `region`, `zone`, or
+        /// `the cluster under the name` for a master.
         kind: &'static str,
         /// The name that matched no master.
         name: String,
@@ -163,7 +164,8 @@ pub fn forecast(cluster: &ForecastInput<'_>, losses: &[Loss]) -> Result<Forecast
             .collect::<Vec<_>>()
     };
 
-    // Without a quorum, writes never resume. With one, they pause only for an election.
+    // The gap is the shortest and longest expected pause in writes. Without a quorum, writes never
+    // resume. With one, they pause only for an election.
     let write_gap_ms = if !after.quorum {
         None
     } else if leader_lost {

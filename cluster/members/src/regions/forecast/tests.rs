@@ -44,7 +44,8 @@ fn latencies(members: &[ForecastMember]) -> BTreeMap<(MasterId, MasterId), Round
     latencies
 }
 
-/// Forecasts the losses `lose` for the cluster that `text` describes, which uses the `geo` timing.
+/// Forecasts the effect of the losses in `lose`, such as `region:eu,us1`, with the `geo` timing
+/// profile. `text` lists the masters, each as name, region, role and number of minions.
 fn forecast_for(
     text: &str,
     leader: &str,
@@ -71,7 +72,7 @@ const FIVE: &str = "eu1 eu voter 1, eu2 eu voter 1, us1 us voter 1, us2 us voter
 
 #[test]
 fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
-    let forecast = forecast_for(THREE, "eu1", "", "region:eu").expect("known");
+    let forecast = forecast_for(THREE, "eu1", "", "region:eu").expect("the loss matches a master");
     assert_eq!((forecast.voters, forecast.majority, forecast.minions_moved), (3, 2, 10));
     assert_eq!(forecast.lost, ["eu1"]);
     assert_eq!((forecast.before.quorum, forecast.before.failure_tolerance), (true, 1));
@@ -87,13 +88,16 @@ fn the_loss_of_the_leaders_region_costs_an_election_and_longer_commits() {
     let commits: Vec<_> =
         forecast.after.candidates.iter().map(|one| (one.name.as_str(), one.commit_us)).collect();
     assert_eq!(commits, [("us1", Some(220_000)), ("ap1", Some(220_000))]);
+
+    // The minimum is the lease, the shortest election timeout and two round trips. The maximum is
+    // the lease, the longest timeout, 15 round trips and the time for disk and CPU.
     assert_eq!(forecast.write_gap_ms, Some((1900 + 1500 + 440, 1900 + 1900 + 15 * 220 + 250)));
     assert!(forecast.notes.iter().any(|note| note.contains("timer")), "{:?}", forecast.notes);
 }
 
 #[test]
 fn the_loss_of_a_follower_is_not_noticed_and_the_leader_stays() {
-    let forecast = forecast_for(THREE, "eu1", "", "us1").expect("known");
+    let forecast = forecast_for(THREE, "eu1", "", "us1").expect("the loss matches a master");
     assert_eq!(forecast.write_gap_ms, Some((0, 0)));
     assert_eq!(forecast.after.leader.as_deref(), Some("eu1"));
     assert_eq!(
@@ -106,7 +110,8 @@ fn the_loss_of_a_follower_is_not_noticed_and_the_leader_stays() {
 
 #[test]
 fn losing_the_majority_stops_writes_and_points_to_recovery() {
-    let forecast = forecast_for(THREE, "eu1", "", "region:eu,us1").expect("known");
+    let forecast =
+        forecast_for(THREE, "eu1", "", "region:eu,us1").expect("the loss matches a master");
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (false, None));
     assert_eq!((forecast.after.candidates.len(), forecast.after.leader), (0, None));
     assert!(forecast.notes[0].contains("recover"), "{:?}", forecast.notes);
@@ -114,17 +119,17 @@ fn losing_the_majority_stops_writes_and_points_to_recovery() {
     // One voter is already unreachable, so losing another one loses the quorum.
     let forecast =
         forecast_for("eu1 eu voter 1, us1 us voter 1, ap1 ap voter! 1", "eu1", "", "zone:us-2")
-            .expect("known");
+            .expect("the loss matches a master");
     assert_eq!((forecast.before.quorum, forecast.after.quorum), (true, false));
     assert_eq!(forecast.unreachable, ["ap1"]);
 }
 
 #[test]
 fn the_preferred_region_is_predicted_to_lead_after_an_election() {
-    let forecast = forecast_for(FIVE, "eu1", "us", "region:eu").expect("known");
+    let forecast = forecast_for(FIVE, "eu1", "us", "region:eu").expect("the loss matches a master");
     assert!(forecast.after.quorum);
     assert_eq!(forecast.after.leader.as_deref(), Some("us1"));
-    assert_eq!(forecast.after.candidates.len(), 3, "the learner is none of them");
+    assert_eq!(forecast.after.candidates.len(), 3, "the learner is not a candidate");
     assert_eq!(
         forecast.after.candidates[0].commit_us,
         Some(220_000),
@@ -133,11 +138,11 @@ fn the_preferred_region_is_predicted_to_lead_after_an_election() {
     assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
 
     // A leader outside the preferred region that is not lost is predicted to stay.
-    let forecast = forecast_for(FIVE, "eu1", "us", "ap2").expect("known");
+    let forecast = forecast_for(FIVE, "eu1", "us", "ap2").expect("the loss matches a master");
     assert_eq!(
         forecast.after.leader.as_deref(),
         Some("eu1"),
-        "it leads on; its handover is no loss's doing"
+        "the forecast ignores handovers that the loss does not cause"
     );
 }
 
@@ -145,11 +150,11 @@ fn the_preferred_region_is_predicted_to_lead_after_an_election() {
 fn learners_neither_help_nor_hurt() {
     let forecast =
         forecast_for("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "region:us")
-            .expect("known");
+            .expect("the loss matches a master");
     assert_eq!((forecast.after.quorum, forecast.write_gap_ms), (true, Some((0, 0))));
     assert_eq!(forecast.after.candidates[0].commit_us, Some(0), "it is its own majority");
-    let forecast =
-        forecast_for("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a").expect("known");
+    let forecast = forecast_for("a eu voter 0, b us learner 0, c ap learner 0", "a", "", "a")
+        .expect("the loss matches a master");
     assert!(!forecast.after.quorum);
 }
 
@@ -166,7 +171,8 @@ fn unmeasured_links_give_no_commit_latency() {
         timing,
         preferred_region: "",
     };
-    let forecast = forecast(&cluster, &[Loss::Region("eu".into())]).expect("known");
+    let forecast =
+        forecast(&cluster, &[Loss::Region("eu".into())]).expect("the loss matches a master");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));
     assert!(forecast.notes.iter().any(|note| note.contains("ask again")), "{:?}", forecast.notes);
 }

@@ -13,16 +13,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
-/// The shared count of uploads that have reached the proxies.
+/// The number of file uploads that have reached the test's proxies. Each proxy holds its upload
+/// back until both have arrived.
 type UploadCount = watch::Sender<usize>;
 
 /// Pushes through two masters at once, and checks that one push becomes current while the other is
 /// refused.
-pub async fn two_pushes_leave_one_winner(world: &RealCluster) -> anyhow::Result<()> {
+pub async fn two_pushes_leave_one_winner(test_cluster: &RealCluster) -> anyhow::Result<()> {
     let uploads = UploadCount::new(0);
     let (first, second) = tokio::try_join!(
-        push_through_proxy(world, 0, &uploads),
-        push_through_proxy(world, 1, &uploads)
+        push_through_proxy(test_cluster, 0, &uploads),
+        push_through_proxy(test_cluster, 1, &uploads)
     )?;
     let (won, refused) = if first.status.success() { (first, second) } else { (second, first) };
     ensure!(
@@ -31,24 +32,27 @@ pub async fn two_pushes_leave_one_winner(world: &RealCluster) -> anyhow::Result<
         describe_output(&refused)
     );
     ensure!(
-        current_commit(world, 2).await? == Some(pushed_commit(&won)?),
+        current_commit(test_cluster, 2).await? == Some(pushed_commit(&won)?),
         "the winner is not current"
     );
     Ok(())
 }
 
-/// Runs `saltern files push` against master number `at` through a proxy that delays the upload, and
-/// returns the command's output.
+/// Runs `saltern files push` against master number `at` through a proxy, and returns the command's
+/// output.
+///
+/// Two such pushes race. They share the counter `uploads`, with which each proxy delays its upload
+/// until the other push has got as far.
 async fn push_through_proxy(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     at: usize,
     uploads: &UploadCount,
 ) -> anyhow::Result<Output> {
-    let tree = tempfile::tempdir_in(world.dir.path())?;
+    let tree = tempfile::tempdir_in(test_cluster.dir.path())?;
     std::fs::write(tree.path().join("copy"), format!("rival {at}"))?;
-    let socket = world.dir.path().join(format!("proxy-{at}.sock"));
+    let socket = test_cluster.dir.path().join(format!("proxy-{at}.sock"));
     let proxy = UnixListener::bind(&socket)?;
-    let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
+    let mut command = tokio::process::Command::new(&test_cluster.cluster.fleet.binaries().cli);
     command.args(["files", "push", "-o", "json"]).arg(tree.path());
 
     // Serve the command's connections until it exits.
@@ -64,7 +68,7 @@ async fn push_through_proxy(
                 return Ok(output?);
             }
             client = proxy.accept() => {
-                let master_socket = world.cluster.fleet.masters[at].socket();
+                let master_socket = test_cluster.cluster.fleet.masters[at].socket();
                 tokio::spawn(forward(client?.0, master_socket, uploads.clone()));
             }
         }

@@ -16,91 +16,109 @@ use steps::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revision_reaches_frozen_lagging_and_corrupt_masters() -> anyhow::Result<()> {
-    let mut world = RealCluster::start(3, 0).await?;
-    ensure!(!repositories_dir(&world, 0).exists(), "a cluster without files has a repository");
-    wait_until_replicated(&world, &push(&world, 0, "first")?).await?;
+    let mut test_cluster = RealCluster::start(3, 0).await?;
+    ensure!(
+        !repositories_dir(&test_cluster, 0).exists(),
+        "a cluster without files has a repository"
+    );
+    wait_until_replicated(&test_cluster, &push(&test_cluster, 0, "first")?).await?;
 
-    concurrent_pushes::two_pushes_leave_one_winner(&world).await.context("two at once")?;
-    a_frozen_master_catches_up(&world).await.context("frozen")?;
-    a_lagging_master_is_reported_and_not_counted(&world).await.context("lagging")?;
-    a_corrupt_repository_is_fetched_again(&mut world).await.context("corrupt")
+    concurrent_pushes::two_pushes_leave_one_winner(&test_cluster).await.context("two at once")?;
+    a_frozen_master_catches_up(&test_cluster).await.context("frozen")?;
+    a_lagging_master_is_reported_and_not_counted(&test_cluster).await.context("lagging")?;
+    a_corrupt_repository_is_fetched_again(&mut test_cluster).await.context("corrupt")
 }
 
 /// Checks that a push succeeds while a follower is frozen, and that the follower fetches the
 /// revision after it is thawed.
-async fn a_frozen_master_catches_up(world: &RealCluster) -> anyhow::Result<()> {
-    let frozen = (world.leader(0).await? + 1) % 3;
-    let process = world.cluster.fleet.masters[frozen].process.as_ref().context("it runs")?;
+async fn a_frozen_master_catches_up(test_cluster: &RealCluster) -> anyhow::Result<()> {
+    let frozen = (test_cluster.leader(0).await? + 1) % 3;
+    let process = test_cluster.cluster.fleet.masters[frozen].process.as_ref().context("it runs")?;
     ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not stop");
 
-    let revision = push(world, (frozen + 1) % 3, &steps::incompressible_text(2 << 20))?;
+    let revision = push(test_cluster, (frozen + 1) % 3, &steps::incompressible_text(2 << 20))?;
     ensure!(
-        (0..3).all(|at| has_revision(world, at, &revision) == (at != frozen)),
-        "it was acknowledged before two had it"
+        (0..3).all(|at| has_revision(test_cluster, at, &revision) == (at != frozen)),
+        "exactly the two running masters must have the revision"
     );
 
     process.thaw();
-    wait_until_replicated(world, &revision).await
+    wait_until_replicated(test_cluster, &revision).await
 }
 
-/// Checks that a master that cannot store revisions is reported as lagging in files, and that its
-/// copy does not count towards the majority.
-async fn a_lagging_master_is_reported_and_not_counted(world: &RealCluster) -> anyhow::Result<()> {
-    block_repositories(world, 2)?;
-    let revision = push(world, 0, "without the third")?;
+/// Checks that a master that cannot store file revisions is reported as lagging, and that it does
+/// not count towards the majority that a push must reach.
+async fn a_lagging_master_is_reported_and_not_counted(
+    test_cluster: &RealCluster,
+) -> anyhow::Result<()> {
+    // Make the repositories of master-3 (index 2) unusable, and push through master-1 (index 0).
+    block_repositories(test_cluster, 2)?;
+    let revision = push(test_cluster, 0, "without the third")?;
 
     // Every command that depends on master-3's files reports the lag.
-    wait_for_cli_output(world, 0, "cluster status -o table", "lags in files").await?;
-    wait_for_cli_output(world, 0, "doctor", "mend that on master-3").await?;
-    wait_for_cli_output(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3")
-        .await?;
+    wait_for_cli_output(test_cluster, 0, "cluster status -o table", "lags in files").await?;
+    wait_for_cli_output(test_cluster, 0, "doctor", "mend that on master-3").await?;
     wait_for_cli_output(
-        world,
+        test_cluster,
+        0,
+        "cluster forecast --lose master-2",
+        "Lagging in files: master-3",
+    )
+    .await?;
+    wait_for_cli_output(
+        test_cluster,
         0,
         "cluster remove master-2 --yes",
         "1 of 2 voters have every revision of files",
     )
     .await?;
-    wait_for_cli_output(world, 2, "files show copy", "does not have the revision").await?;
-    let save = format!("snapshot save {}", world.dir.path().join("archive").display());
-    wait_for_cli_output(world, 2, &save, "lacks revisions of files that belong into a backup")
-        .await?;
+    wait_for_cli_output(test_cluster, 2, "files show copy", "does not have the revision").await?;
+    let save = format!("snapshot save {}", test_cluster.dir.path().join("archive").display());
+    wait_for_cli_output(
+        test_cluster,
+        2,
+        &save,
+        "lacks revisions of files that belong into a backup",
+    )
+    .await?;
     ensure!(
-        files_metric(world, 2, "revisions_missing").await? > 0
-            && files_metric(world, 0, "revisions_missing").await? == 0
+        files_metric(test_cluster, 2, "revisions_missing").await? > 0
+            && files_metric(test_cluster, 0, "revisions_missing").await? == 0
     );
 
     // With a second master blocked, Raft still has a quorum but files do not, so a push fails.
-    block_repositories(world, 1)?;
-    let refused = try_push(world, 0, "alone")?;
+    block_repositories(test_cluster, 1)?;
+    let refused = try_push(test_cluster, 0, "alone")?;
     ensure!(
         describe_output(&refused).contains("reached the disks of 1 of the 2 voters"),
         "{}",
         describe_output(&refused)
     );
     ensure!(
-        current_commit(world, 0).await? == Some(revision.commit),
+        current_commit(test_cluster, 0).await? == Some(revision.commit),
         "a revision with one copy is current"
     );
 
     // Once their disks work again, both masters fetch the revisions that they missed.
-    unblock_repositories(world, 1)?;
-    unblock_repositories(world, 2)?;
-    wait_until_replicated(world, &push(world, 0, "together again")?).await?;
-    wait_until_replicated(world, &revision).await
+    unblock_repositories(test_cluster, 1)?;
+    unblock_repositories(test_cluster, 2)?;
+    wait_until_replicated(test_cluster, &push(test_cluster, 0, "together again")?).await?;
+    wait_until_replicated(test_cluster, &revision).await
 }
 
 /// Checks that a master whose git packs were corrupted on disk resets its repository and fetches
 /// the revisions again.
-async fn a_corrupt_repository_is_fetched_again(world: &mut RealCluster) -> anyhow::Result<()> {
-    let revision = push(world, 0, "before the damage")?;
-    wait_until_replicated(world, &revision).await?;
-    world.kill_master(1)?;
-    corrupt_packs(steps::pack_files(world, 1)?)?;
-    ensure!(!has_revision(world, 1, &revision), "nothing was damaged");
+async fn a_corrupt_repository_is_fetched_again(
+    test_cluster: &mut RealCluster,
+) -> anyhow::Result<()> {
+    let revision = push(test_cluster, 0, "before the damage")?;
+    wait_until_replicated(test_cluster, &revision).await?;
+    test_cluster.kill_master(1)?;
+    corrupt_packs(steps::pack_files(test_cluster, 1)?)?;
+    ensure!(!has_revision(test_cluster, 1, &revision), "nothing was damaged");
 
-    world.start_master(1)?;
-    wait_until_replicated(world, &revision).await?;
-    ensure!(files_metric(world, 1, "resets_total").await? == 1);
-    wait_for_cli_output(world, 1, "files show copy", "before the damage").await
+    test_cluster.start_master(1)?;
+    wait_until_replicated(test_cluster, &revision).await?;
+    ensure!(files_metric(test_cluster, 1, "resets_total").await? == 1);
+    wait_for_cli_output(test_cluster, 1, "files show copy", "before the damage").await
 }

@@ -31,10 +31,10 @@ pub fn incompressible_text(bytes: usize) -> String {
 /// contains `text`. Returns the command's output even if the push was refused.
 ///
 /// Fails if the file cannot be written or the command cannot be started.
-pub fn try_push(world: &RealCluster, at: usize, text: &str) -> anyhow::Result<Output> {
-    let tree = tempfile::tempdir_in(world.dir.path())?;
+pub fn try_push(test_cluster: &RealCluster, at: usize, text: &str) -> anyhow::Result<Output> {
+    let tree = tempfile::tempdir_in(test_cluster.dir.path())?;
     fs::write(tree.path().join("copy"), text)?;
-    world.saltern(&[at], &["files", "push", &tree.path().to_string_lossy(), "-o", "json"])
+    test_cluster.saltern(&[at], &["files", "push", &tree.path().to_string_lossy(), "-o", "json"])
 }
 
 /// Returns the commit from the JSON output of `saltern files push`.
@@ -49,12 +49,13 @@ pub fn pushed_commit(output: &Output) -> anyhow::Result<ObjectId> {
 /// times while the command exits with 75 (try again), because a busy machine causes elections.
 ///
 /// Fails if the last attempt fails.
-pub fn push(world: &RealCluster, at: usize, text: &str) -> anyhow::Result<PushedRevision> {
-    let mut output = try_push(world, at, text)?;
+#[expect(clippy::disallowed_methods, reason = "the push command blocks anyway")]
+pub fn push(test_cluster: &RealCluster, at: usize, text: &str) -> anyhow::Result<PushedRevision> {
+    let mut output = try_push(test_cluster, at, text)?;
     for _ in 0..10 {
         if output.status.code() == Some(75) {
             std::thread::sleep(Duration::from_secs(1));
-            output = try_push(world, at, text)?;
+            output = try_push(test_cluster, at, text)?;
         }
     }
     Ok(PushedRevision { commit: pushed_commit(&output)?, text: text.into() })
@@ -64,8 +65,11 @@ pub fn push(world: &RealCluster, at: usize, text: &str) -> anyhow::Result<Pushed
 /// number `at`. Returns `None` if there is no environment.
 ///
 /// Fails if the API request fails.
-pub async fn current_commit(world: &RealCluster, at: usize) -> anyhow::Result<Option<ObjectId>> {
-    let all = world
+pub async fn current_commit(
+    test_cluster: &RealCluster,
+    at: usize,
+) -> anyhow::Result<Option<ObjectId>> {
+    let all = test_cluster
         .cluster
         .client(at)
         .get::<Vec<EnvironmentView>>("/v1/files/environments", "consistent=true")
@@ -74,15 +78,15 @@ pub async fn current_commit(world: &RealCluster, at: usize) -> anyhow::Result<Op
 }
 
 /// Returns the directory that holds the git repositories of master number `at`.
-pub fn repositories_dir(world: &RealCluster, at: usize) -> PathBuf {
-    world.cluster.fleet.masters[at].data().join("repositories")
+pub fn repositories_dir(test_cluster: &RealCluster, at: usize) -> PathBuf {
+    test_cluster.cluster.fleet.masters[at].data().join("repositories")
 }
 
 /// Returns whether git can read the revision's file, with the expected content, from the disk of
 /// master number `at`.
-pub fn has_revision(world: &RealCluster, at: usize, revision: &PushedRevision) -> bool {
+pub fn has_revision(test_cluster: &RealCluster, at: usize, revision: &PushedRevision) -> bool {
     let mut git = Command::new("git");
-    git.env("GIT_DIR", repositories_dir(world, at).join("files.git"));
+    git.env("GIT_DIR", repositories_dir(test_cluster, at).join("files.git"));
     let read = git
         .args(["cat-file", "blob", &format!("refs/held/{}:files/copy", revision.commit)])
         .output();
@@ -93,15 +97,15 @@ pub fn has_revision(world: &RealCluster, at: usize, revision: &PushedRevision) -
 ///
 /// Fails on timeout, with the log of a master that lacks the revision.
 pub async fn wait_until_replicated(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     revision: &PushedRevision,
 ) -> anyhow::Result<()> {
     eventually(async || {
-        for (at, master) in world.cluster.fleet.masters.iter().enumerate() {
+        for (at, master) in test_cluster.cluster.fleet.masters.iter().enumerate() {
             let log =
                 || master.process.as_ref().map(|process| process.read_log()).unwrap_or_default();
             ensure!(
-                has_revision(world, at, revision),
+                has_revision(test_cluster, at, revision),
                 "{} lacks {}:\n{}",
                 master.name,
                 revision.commit,
@@ -118,14 +122,18 @@ pub async fn wait_until_replicated(
 ///
 /// Fails on timeout.
 pub async fn wait_for_cli_output(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     at: usize,
     command: &str,
     expected: &str,
 ) -> anyhow::Result<()> {
     eventually(async || {
-        let said = describe_output(&world.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
-        ensure!(said.contains(expected), "`saltern {command}` does not say {expected:?}: {said}");
+        let output =
+            describe_output(&test_cluster.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
+        ensure!(
+            output.contains(expected),
+            "`saltern {command}` does not say {expected:?}: {output}"
+        );
         Ok(())
     })
     .await
@@ -134,16 +142,20 @@ pub async fn wait_for_cli_output(
 /// Returns the metric `saltern_files_<name>{tree="files"}` of master number `at`.
 ///
 /// Fails if the metrics cannot be downloaded or do not contain that metric as an integer.
-pub async fn files_metric(world: &RealCluster, at: usize, name: &str) -> anyhow::Result<u64> {
-    let reply = world.cluster.client(at).download("/metrics").await?;
+pub async fn files_metric(
+    test_cluster: &RealCluster,
+    at: usize,
+    name: &str,
+) -> anyhow::Result<u64> {
+    let reply = test_cluster.cluster.client(at).download("/metrics").await?;
     let text =
         reply.bytes(1 << 22, SETTLE_TIMEOUT).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
     let text = String::from_utf8_lossy(&text);
-    let line = format!("saltern_files_{name}{{tree=\"files\"}} ");
+    let prefix = format!("saltern_files_{name}{{tree=\"files\"}} ");
     Ok(text
         .lines()
-        .find_map(|found| found.strip_prefix(&line))
-        .with_context(|| format!("no {line}"))?
+        .find_map(|metric_line| metric_line.strip_prefix(&prefix))
+        .with_context(|| format!("no {prefix}"))?
         .parse()?)
 }
 
@@ -151,9 +163,9 @@ pub async fn files_metric(world: &RealCluster, at: usize, name: &str) -> anyhow:
 /// putting a regular file at the path of their directory.
 ///
 /// Fails if the directory does not exist or cannot be replaced.
-pub fn block_repositories(world: &RealCluster, at: usize) -> anyhow::Result<()> {
-    let dir = repositories_dir(world, at);
-    let trash = tempfile::tempdir_in(world.dir.path())?;
+pub fn block_repositories(test_cluster: &RealCluster, at: usize) -> anyhow::Result<()> {
+    let dir = repositories_dir(test_cluster, at);
+    let trash = tempfile::tempdir_in(test_cluster.dir.path())?;
     let file = trash.path().join("file");
     fs::write(&file, "")?;
     // Swap atomically, or the master might create the directory again in between.
@@ -165,16 +177,16 @@ pub fn block_repositories(world: &RealCluster, at: usize) -> anyhow::Result<()> 
 /// path of their directory.
 ///
 /// Fails if there is no such file.
-pub fn unblock_repositories(world: &RealCluster, at: usize) -> anyhow::Result<()> {
-    Ok(fs::remove_file(repositories_dir(world, at))?)
+pub fn unblock_repositories(test_cluster: &RealCluster, at: usize) -> anyhow::Result<()> {
+    Ok(fs::remove_file(repositories_dir(test_cluster, at))?)
 }
 
 /// Returns the paths of the git packs in the files repository of master number `at`.
 ///
 /// Fails if the pack directory cannot be read.
-pub fn pack_files(world: &RealCluster, at: usize) -> anyhow::Result<Vec<PathBuf>> {
+pub fn pack_files(test_cluster: &RealCluster, at: usize) -> anyhow::Result<Vec<PathBuf>> {
     let entries =
-        fs::read_dir(repositories_dir(world, at).join("files.git/objects/pack"))?.flatten();
+        fs::read_dir(repositories_dir(test_cluster, at).join("files.git/objects/pack"))?.flatten();
     Ok(entries
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|end| end == "pack"))

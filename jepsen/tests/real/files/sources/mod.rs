@@ -17,13 +17,15 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// The directory that holds the transcripts.
+/// The directory that holds the transcripts: text files of shell commands with their expected
+/// results.
 pub const TRANSCRIPTS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/real/files/sources");
 
 /// The time that a restarted master may take until it serves requests.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A test cluster of three masters, with an operator's shell that runs transcripts against it.
+/// A test cluster of three masters, with a shell that runs transcripts (files of commands and their
+/// expected results) against it.
 pub struct TranscriptRunner {
     world: RealCluster,
     shell: Shell,
@@ -37,8 +39,8 @@ impl TranscriptRunner {
     ///
     /// Fails if the cluster does not come up.
     pub async fn start() -> anyhow::Result<Self> {
-        let world = RealCluster::start(3, 0).await?;
-        let fleet = &world.cluster.fleet;
+        let test_cluster = RealCluster::start(3, 0).await?;
+        let fleet = &test_cluster.cluster.fleet;
         let mut prelude = String::new();
         for (n, master) in (1..).zip(&fleet.masters) {
             let socket = master.socket();
@@ -52,10 +54,11 @@ impl TranscriptRunner {
 
         prelude +=
             &format!("MASTER={:?}; . '{TRANSCRIPTS_DIR}/prelude.sh'\n", fleet.binaries().master);
-        Ok(Self { shell: Shell::of(&world)?, world, prelude })
+        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster, prelude })
     }
 
-    /// Runs the transcript in the file `name`, continuing after lines with an unexpected result.
+    /// Runs the shell commands in the transcript file `name` and compares their results with those
+    /// that it lists. Continues after an unexpected result.
     ///
     /// Fails with a list of all lines whose exit status or output was unexpected. Fails at once if
     /// the transcript is unreadable or malformed, or if a repeated (`~`) line never succeeds.

@@ -23,8 +23,8 @@ pub enum ListenerBehavior {
     Greets,
 }
 
-/// A fake master that accepts connections on the fan-out and session ports but never replies to a
-/// request. It listens until it is dropped.
+/// A fake master that accepts connections on the job publishing and session ports but never replies
+/// to a request. It listens until it is dropped.
 pub struct MuteListener {
     accepted: Arc<AtomicUsize>,
     tasks: Vec<JoinHandle<()>>,

@@ -64,7 +64,7 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
 
     packet_filter::bring_up()?;
     let minion_extra = "standby_delay_ms_max: 500\n".into();
-    let mut world = RealCluster::start_with(RealClusterOptions {
+    let mut test_cluster = RealCluster::start_with(RealClusterOptions {
         masters: 3,
         minions: MINIONS + 1,
         minion_extra,
@@ -73,24 +73,24 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
     .await?;
     let mut observer = 0;
     for fault in FAULTS {
-        let number = busiest_master(&world, observer).await?;
+        let number = busiest_master(&test_cluster, observer).await?;
         // Query another master next, because the faulty one may list its lost sessions as connected
         // for a while.
         observer = others_of(number)[0];
-        check_failover(&mut world, fault, number)
+        check_failover(&mut test_cluster, fault, number)
             .await
             .with_context(|| format!("{fault:?}, master {}", number + 1))?;
     }
 
     // This case comes last, because it rejects a minion's key.
-    freeze_and_wake(&mut world, observer).await.context("frozen")
+    freeze_and_wake(&mut test_cluster, observer).await.context("frozen")
 }
 
 /// Returns the index of the master with the most minions, according to master `observer`.
-async fn busiest_master(world: &RealCluster, observer: usize) -> anyhow::Result<usize> {
+async fn busiest_master(test_cluster: &RealCluster, observer: usize) -> anyhow::Result<usize> {
     let mut counts = [0; 3];
-    for minion in &world.cluster.fleet.minions[..MINIONS] {
-        counts[world.master_of(observer, &minion.id).await?] += 1;
+    for minion in &test_cluster.cluster.fleet.minions[..MINIONS] {
+        counts[test_cluster.master_of(observer, &minion.id).await?] += 1;
     }
     (0..3).max_by_key(|number| counts[*number]).context("three masters")
 }
@@ -103,35 +103,42 @@ fn others_of(number: usize) -> [usize; 2] {
 /// Applies `fault` to master `number` while a job runs, checks that the minions fail over, heals
 /// the fault, and checks that every job ran exactly once.
 async fn check_failover(
-    world: &mut RealCluster,
+    test_cluster: &mut RealCluster,
     fault: Fault,
     number: usize,
 ) -> anyhow::Result<()> {
     let others = others_of(number);
-    world.wait_for_standby_sessions(MINIONS + 1).await?;
+
+    // A standby session is a minion's spare connection to a second master.
+    test_cluster.wait_for_standby_sessions(MINIONS + 1).await?;
     let (mut burst, attached) =
-        start_job_before_fault(world, &format!("{fault:?}"), number).await?;
+        start_job_before_fault(test_cluster, &format!("{fault:?}"), number).await?;
     let began = SystemClock::new();
 
-    let address = world.cluster.fleet.masters[number].address;
-    let ports = world.cluster.fleet.ports();
+    let address = test_cluster.cluster.fleet.masters[number].address;
+    let ports = test_cluster.cluster.fleet.ports();
     let mut mute = None;
     match fault {
         Fault::CutOff(direction) => packet_filter::cut(address, ports, direction)?,
+        // Replace the master with a listener that accepts connections but never answers.
         Fault::Replaced(manner) => {
-            world.kill_master(number)?;
+            test_cluster.kill_master(number)?;
             mute = Some(MuteListener::listen(address, ports, manner).await?);
 
             // A running minion avoids a master that it has lost for a while. Restart the minions,
             // so that they try this address first again.
             for minion in 0..MINIONS {
-                world.cluster.fleet.minions[minion].process.take().context("it runs")?.kill();
-                world.cluster.fleet.start_minion(minion)?;
+                test_cluster.cluster.fleet.minions[minion]
+                    .process
+                    .take()
+                    .context("it runs")?
+                    .kill();
+                test_cluster.cluster.fleet.start_minion(minion)?;
             }
         }
     }
 
-    let times = wait_for_failover(world, &mut burst, number, &began).await?;
+    let times = wait_for_failover(test_cluster, &mut burst, number, &began).await?;
     print_failover_times(&format!("{fault:?}"), &times, &attached);
 
     // Prove that the fault had an effect, then heal it.
@@ -150,38 +157,41 @@ async fn check_failover(
                 "no minion dialled the listener that never speaks: the fault was not there"
             );
             drop(mute);
-            world.start_master(number)?;
+            test_cluster.start_master(number)?;
         }
     }
 
-    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
-    check_burst(world, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
+    test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    check_burst(test_cluster, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
 }
 
 /// Freezes a master, rejects a key and runs jobs meanwhile, and then thaws the master. Checks that
 /// the master never presents its outdated state as fresh, and that it drops the rejected minion.
-async fn freeze_and_wake(world: &mut RealCluster, observer: usize) -> anyhow::Result<()> {
-    let victim = world.cluster.fleet.minions[MINIONS].id.clone();
-    let number = world.master_of(observer, &victim).await?;
+async fn freeze_and_wake(test_cluster: &mut RealCluster, observer: usize) -> anyhow::Result<()> {
+    let victim = test_cluster.cluster.fleet.minions[MINIONS].id.clone();
+    let number = test_cluster.master_of(observer, &victim).await?;
     let others = others_of(number);
-    let (mut burst, attached) = start_job_before_fault(world, "frozen", number).await?;
+    let (mut burst, attached) = start_job_before_fault(test_cluster, "frozen", number).await?;
     let began = SystemClock::new();
-    set_frozen(world, number, true);
+    set_frozen(test_cluster, number, true);
 
     // Freeze the minion to be rejected as well, so that it keeps its session with the frozen
     // master.
-    let stopped = world.cluster.fleet.minions[MINIONS].process.take().context("it runs")?;
-    stopped.freeze();
-    let times = wait_for_failover(world, &mut burst, number, &began).await?;
+    let victim_process =
+        test_cluster.cluster.fleet.minions[MINIONS].process.take().context("it runs")?;
+    victim_process.freeze();
+    let times = wait_for_failover(test_cluster, &mut burst, number, &began).await?;
     print_failover_times("Frozen", &times, &attached);
-    reject(world, &others, &victim).await?;
+    reject(test_cluster, &others, &victim).await?;
     let newest = burst.submitted.last().context("submitted")?.jid;
-    let watcher = StalenessWatcher::start(world, number, &victim, newest);
+    let watcher = StalenessWatcher::start(test_cluster, number, &victim, newest);
 
     // Give the watcher's first requests time to queue up at the frozen master.
     tokio::time::sleep(Duration::from_millis(300)).await;
-    set_frozen(world, number, false);
-    stopped.thaw();
+    set_frozen(test_cluster, number, false);
+    victim_process.thaw();
+
+    // The watcher has been querying the master, and classifies its replies.
     let replies = watcher.finish().await?;
     println!(
         "after SIGCONT: {} fresh answers, {} stale, {} refused",
@@ -189,52 +199,57 @@ async fn freeze_and_wake(world: &mut RealCluster, observer: usize) -> anyhow::Re
     );
     ensure!(
         replies.wrong.is_empty(),
-        "answers that called themselves fresh lacked what was committed: {replies:#?}"
+        "replies not marked as stale lacked committed changes: {replies:#?}"
     );
 
     // The minion learns of the rejection, and no master lists it any more.
-    wait_for_log(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
-    world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    wait_for_log(&test_cluster.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected")
+        .await?;
+    test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     for observer in 0..3 {
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);
-        world.cluster.wait(observer, "the rejected minion to be gone", "/v1/minions", gone).await?;
+        test_cluster
+            .cluster
+            .wait(observer, "the rejected minion to be gone", "/v1/minions", gone)
+            .await?;
     }
 
-    drop(stopped);
-    check_burst(world, &burst, [others[0], others[1], number], "frozen").await
+    drop(victim_process);
+    check_burst(test_cluster, &burst, [others[0], others[1], number], "frozen").await
 }
 
-/// Starts a one-second job on the minions, so that it is running when master `number` fails.
-/// Returns the burst that holds the job, and the ids of the minions attached to that master.
+/// Starts a one-second job on the minions, so that it is running when master `number` fails. `name`
+/// labels the job's files. Returns the [`Burst`] that tracks the job, and the ids of the minions
+/// attached to that master.
 async fn start_job_before_fault(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     name: &str,
     number: usize,
 ) -> anyhow::Result<(Burst, Vec<String>)> {
-    let mut burst = world.burst(&name.replace(['(', ')'], "-"), 1.0)?;
-    burst.submit_for(&mut world.cluster.client_of(&[0, 1, 2]), JOB_TARGET).await?;
+    let mut burst = test_cluster.burst(&name.replace(['(', ')'], "-"), 1.0)?;
+    burst.submit_for(&mut test_cluster.cluster.client_of(&[0, 1, 2]), JOB_TARGET).await?;
     wait_for_starts(&burst).await?;
-    let attached = attached_to(world, number).await?;
+    let attached = attached_to(test_cluster, number).await?;
     Ok((burst, attached))
 }
 
 /// Checks that no job of the burst was lost, duplicated or interrupted, and that all masters hold
 /// the same returns.
 async fn check_burst(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     burst: &Burst,
     masters: [usize; 3],
     context: &str,
 ) -> anyhow::Result<()> {
-    let tally = world.settle(burst, &masters).await?;
+    let tally = test_cluster.settle(burst, &masters).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, context);
     ensure!(tally.interrupted == 0, "{context}: {} jobs were interrupted", tally.interrupted);
     Ok(())
 }
 
 /// Freezes or thaws the process of master `number`, if it is running.
-fn set_frozen(world: &RealCluster, number: usize, frozen: bool) {
-    if let Some(process) = &world.cluster.fleet.masters[number].process {
+fn set_frozen(test_cluster: &RealCluster, number: usize, frozen: bool) {
+    if let Some(process) = &test_cluster.cluster.fleet.masters[number].process {
         if frozen { process.freeze() } else { process.thaw() }
     }
 }
@@ -251,7 +266,7 @@ async fn wait_for_log(log: &std::path::Path, text: &str) -> anyhow::Result<()> {
         .with_context(|| format!("{} never said {text:?}", log.display()))
 }
 
-/// Waits until every targeted minion has started the newest job of the burst.
+/// Waits until every targeted minion has started the job that was last submitted through `burst`.
 async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let wanted = burst.submitted[last].targeted.len();
@@ -267,12 +282,12 @@ async fn wait_for_starts(burst: &Burst) -> anyhow::Result<()> {
 ///
 /// Waits until there is at least one, because a master that has just started learns of other
 /// masters' minions only with their next presence summary.
-async fn attached_to(world: &RealCluster, number: usize) -> anyhow::Result<Vec<String>> {
-    let name = &world.cluster.fleet.masters[number].name;
+async fn attached_to(test_cluster: &RealCluster, number: usize) -> anyhow::Result<Vec<String>> {
+    let name = &test_cluster.cluster.fleet.masters[number].name;
     let poll = async {
         loop {
             for observer in others_of(number) {
-                let list = world
+                let list = test_cluster
                     .cluster
                     .client(observer)
                     .get::<MinionList>("/v1/minions", "")
@@ -297,12 +312,12 @@ async fn attached_to(world: &RealCluster, number: usize) -> anyhow::Result<Vec<S
 /// returned it through one of them. Returns, by minion id, the time on the clock `began` at which
 /// the return was seen.
 async fn wait_for_failover(
-    world: &RealCluster,
+    test_cluster: &RealCluster,
     burst: &mut Burst,
     gone: usize,
     began: &SystemClock,
 ) -> anyhow::Result<BTreeMap<String, Duration>> {
-    let mut client = world.cluster.client_of(&others_of(gone));
+    let mut client = test_cluster.cluster.client_of(&others_of(gone));
 
     // Retry, because the failed master may have been the leader.
     while let Err(error) = burst.submit_for(&mut client, JOB_TARGET).await {
@@ -311,7 +326,7 @@ async fn wait_for_failover(
     }
 
     let submitted = burst.submitted.last().context("just submitted")?.clone();
-    let name = &world.cluster.fleet.masters[gone].name;
+    let name = &test_cluster.cluster.fleet.masters[gone].name;
     let mut times = BTreeMap::new();
     while times.len() < submitted.targeted.len() {
         let view = jobs::look_up(&mut client, submitted.jid).await?;
@@ -370,18 +385,18 @@ fn print_failover_times(fault: &str, times: &BTreeMap<String, Duration>, attache
 }
 
 /// Rejects the key of `minion` at the masters `through`, and checks that exactly one key changed.
-async fn reject(world: &RealCluster, through: &[usize], minion: &str) -> anyhow::Result<()> {
+async fn reject(test_cluster: &RealCluster, through: &[usize], minion: &str) -> anyhow::Result<()> {
     let decision = KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
-    let answer = world
+    let response = test_cluster
         .cluster
         .client_of(through)
         .post::<_, KeyChanges>("/v1/keys/reject", &decision)
         .await?;
     ensure!(
-        answer.value.changed.iter().all(|key| key.state == KeyState::Rejected),
+        response.value.changed.iter().all(|key| key.state == KeyState::Rejected),
         "{:?}",
-        answer.value
+        response.value
     );
-    ensure!(answer.value.changed.len() == 1, "{:?}", answer.value);
+    ensure!(response.value.changed.len() == 1, "{:?}", response.value);
     Ok(())
 }

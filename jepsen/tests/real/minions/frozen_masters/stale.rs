@@ -44,8 +44,8 @@ pub struct StalenessWatcher {
 impl StalenessWatcher {
     /// Starts querying the frozen master with index `number`. Its fresh replies must show that the
     /// key of the minion `rejected` is rejected, and that the job `jid` exists.
-    pub fn start(world: &RealCluster, number: usize, rejected: &str, jid: JobId) -> Self {
-        let socket = world.cluster.fleet.masters[number].socket();
+    pub fn start(test_cluster: &RealCluster, number: usize, rejected: &str, jid: JobId) -> Self {
+        let socket = test_cluster.cluster.fleet.masters[number].socket();
         let spawn_client = |index: usize| {
             // Half of the clients make consistent reads, which may be refused but must never be
             // stale.
@@ -61,20 +61,24 @@ impl StalenessWatcher {
     pub async fn finish(self) -> anyhow::Result<ReplyTally> {
         let mut total = ReplyTally::default();
         for client in self.clients {
-            let tally = client.await.context("an asker failed")?;
+            let tally = client.await.context("a querying client panicked")?;
             total.fresh += tally.fresh;
             total.stale += tally.stale;
             total.refused += tally.refused;
             total.wrong.extend(tally.wrong);
         }
 
-        ensure!(total.fresh > 0, "it never answered fresh: {total:?}");
+        ensure!(total.fresh > 0, "the master never gave an up-to-date reply: {total:?}");
         Ok(total)
     }
 }
 
-/// Repeatedly reads the keys and the jobs from the master at `socket`, and tallies the replies.
-/// Runs for `WATCH_DURATION`, or for up to `SETTLE` while there has been no fresh reply.
+/// Repeatedly reads the minion keys and the jobs from the master at `socket`, with the URL
+/// parameters `query`, and tallies the replies. An up-to-date reply shows the key of the minion
+/// `rejected` as rejected, or lists the job `jid`.
+///
+/// Runs for [`WATCH_DURATION`], or for up to [`SETTLE_TIMEOUT`] while no reply has claimed to be up
+/// to date.
 async fn query_repeatedly(
     socket: PathBuf,
     query: &'static str,

@@ -24,14 +24,18 @@ const MINIONS: usize = 5;
 /// The number of jobs in a burst. The leader is killed after the first half.
 const JOBS: usize = 12;
 
-/// The address of the host `swarm`, on which the proxy runs.
+/// The address of the proxy. It runs in the network namespace named `swarm`.
 const PROXY: &str = "10.77.0.200";
 
 /// The index of the one minion that is inside the masters' network and bypasses the proxy.
 const INSIDE_MINION: usize = 0;
 
+/// Checks failover for minions that reach each master only through its own forwarded ports on
+/// HAProxy. The fan-out is a master's publish port, on which it broadcasts jobs. A burst is a
+/// series of jobs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
+    // Run this test again in new mount and network namespaces (`-mn`).
     if !namespace::is_inside() {
         return namespace::run_inside(
             "-mn",
@@ -47,9 +51,9 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
     let mut proxied = ProxiedCluster::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
 
     // The last minion lacks `publish_port`, so it finds no fan-out.
-    let lines_of =
+    let minion_config =
         |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
-    proxied.add_minions(lines_of).await?;
+    proxied.add_minions(minion_config).await?;
     let doctor = proxied.operator("doctor --no-local");
     proxied.shell.retry(&format!(
         "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"
@@ -63,8 +67,11 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
     proxied.drain(&survivors).await
 }
 
+/// Checks failover for minions that reach all masters through one load-balanced address. The
+/// fan-out is a master's publish port, on which it broadcasts jobs. A burst is a series of jobs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
+    // Run this test again in new mount and network namespaces (`-mn`).
     if !namespace::is_inside() {
         return namespace::run_inside(
             "-mn",
@@ -112,36 +119,37 @@ impl ProxiedCluster {
         let net = create_network()?;
 
         // Start the programs through wrappers that enter each host's network namespace.
-        let found = Binaries::find()?;
+        let binaries = Binaries::find()?;
         let starters = dir.path().join("starters");
-        let master = net::write_launcher(&starters, &found.master)?;
-        let minion = net::write_launcher(&starters, &found.minion)?;
+        let master = net::write_launcher(&starters, &binaries.master)?;
+        let minion = net::write_launcher(&starters, &binaries.minion)?;
         let plan = FleetPlan {
             masters: MASTERS,
             minions: MINIONS,
             dir: dir.path().to_owned(),
             master_extra: format!("{SLOW_ELECTIONS}profile: lan\nlog_level: info\n"),
-            programs: Some(Binaries { master, minion, ..found }),
+            programs: Some(Binaries { master, minion, ..binaries }),
             addresses: net.masters(),
             ..FleetPlan::default()
         };
 
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
         let proxy = start_haproxy(config, &dir.path().join("proxy"))?;
-        let world = RealCluster { cluster, dir };
+        let test_cluster = RealCluster { cluster, dir };
 
-        let shell = Shell::of(&world)?;
+        let shell = Shell::of(&test_cluster)?;
         let token = shell.run("saltern token create outside --role admin")?;
         let servers: Vec<String> =
             api_ports.iter().map(|port| format!("https://{PROXY}:{port}")).collect();
-        let pin = &world.cluster.ca_fingerprint;
+        let pin = &test_cluster.cluster.ca_fingerprint;
         let saltern = format!(
             "SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}",
             servers.join(",")
         );
-        let proxied = Self { world, shell, _proxy: proxy, saltern };
+        let proxied = Self { world: test_cluster, shell, _proxy: proxy, saltern };
 
-        // Verify the set-up: the proxy works, and a direct connection from outside times out.
+        // Verify the set-up: the proxy works, and a direct TCP connection from a minion's network
+        // namespace hangs. `timeout` then exits with 124.
         proxied.shell.retry(&proxied.operator("cluster status"))?;
         let direct = format!(
             "nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'",
@@ -186,8 +194,8 @@ impl ProxiedCluster {
         self.wait_for_metric(&[0, 1, 2], "saltern_sessions_standby", MINIONS).await
     }
 
-    /// Moves every minion to the leader, kills it in the middle of a burst, and checks that every
-    /// job ran once and returned. Returns the masters that still run.
+    /// Moves every minion to the leader, kills it in the middle of a series of jobs, and checks
+    /// that every job ran once and returned. Returns the indexes of the masters that still run.
     async fn kill_the_leader_during_a_burst(&mut self) -> anyhow::Result<Vec<usize>> {
         let leader = self.world.leader(0).await?;
         let survivors: Vec<usize> = (0..MASTERS).filter(|number| *number != leader).collect();
@@ -230,7 +238,7 @@ impl ProxiedCluster {
     fn a_clone_is_noticed(&self) -> anyhow::Result<()> {
         ensure!(
             !self.shell.run("saltern minion list")?.contains("cloned"),
-            "a minion passes for its own clone"
+            "a minion is wrongly reported as cloned"
         );
 
         let fleet = &self.world.cluster.fleet;

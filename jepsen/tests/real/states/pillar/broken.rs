@@ -48,6 +48,7 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     })?;
     lab.push("salt", &[("good.sls", FIRST_STATE), ("bad.jinja", "\n{{ pillar.absent }}")])?;
 
+    // Each run must fail (`!`) before its first state creates `$LAB/started`.
     for (sls, _, location, detail) in states {
         lab.check_output(
             &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),

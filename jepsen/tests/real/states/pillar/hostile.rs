@@ -50,43 +50,50 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
 /// replies that the pillar is still being rendered. Returns the final reply.
 pub fn call_until_rendered(minion: &SocketMasters, call: &Call) -> MasterResult {
     loop {
-        let answer = minion.send_and_wait(call.clone());
-        if answer != Ok(CallResponse::Pillar(PillarPart::PENDING)) {
-            return answer;
+        let response = minion.send_and_wait(call.clone());
+        if response != Ok(CallResponse::Pillar(PillarPart::PENDING)) {
+            return response;
         }
     }
 }
 
 /// Sends a pillar request through a minion's local socket, and returns the reply's bytes as text.
 fn fetch_pillar(minion: &SocketMasters, request: PillarRequest) -> Result<String> {
-    let answer = call_until_rendered(minion, &Call::Pillar(request));
-    let Ok(CallResponse::Pillar(part)) = answer else { anyhow::bail!("{answer:?}") };
+    let response = call_until_rendered(minion, &Call::Pillar(request));
+    let Ok(CallResponse::Pillar(part)) = response else { anyhow::bail!("{response:?}") };
     Ok(String::from_utf8_lossy(&part.bytes).into_owned())
 }
 
 /// Checks that the master refuses `call` with a message that contains `expected` and does not leak
 /// a private pillar value.
 fn ensure_refused(minion: &SocketMasters, call: Call, expected: &str) -> Result<()> {
-    let answer = call_until_rendered(minion, &call);
+    let response = call_until_rendered(minion, &call);
     ensure!(
-        answer.as_ref().is_err_and(|cause| cause.contains(expected) && !cause.contains("only-for")),
-        "{call:?}: {answer:?}"
+        response
+            .as_ref()
+            .is_err_and(|cause| cause.contains(expected) && !cause.contains("only-for")),
+        "{call:?}: {response:?}"
     );
     Ok(())
 }
 
-/// Checks that forged grains give minion-2 none of the data of minion-1.
+/// Checks that forged grains give minion-2 none of the data of minion-1. `thief` sends raw calls to
+/// the masters as minion-2.
 fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
     lab.run("salt minion-2 grains.setval id minion-1; salt minion-2 grains.setval tier gold")?;
-    let got = fetch_pillar(thief, PillarRequest::default())?;
-    ensure!(got.contains("gold"), "an invented grain counts where the top file trusts one: {got}");
+    let pillar = fetch_pillar(thief, PillarRequest::default())?;
+    ensure!(
+        pillar.contains("gold"),
+        "an invented grain counts where the top file trusts one: {pillar}"
+    );
     ensure!(
         !["minion-1", "only-for-db", "db/password", "tls/key"]
             .iter()
-            .any(|loot| got.contains(loot)),
-        "{got}"
+            .any(|loot| pillar.contains(loot)),
+        "{pillar}"
     );
 
+    // An offset beyond the end of the pillar yields nothing.
     ensure!(
         fetch_pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?
             .is_empty()
@@ -131,11 +138,12 @@ fn by_jobs(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
 /// Checks that minion-2 can read the state tree through the file server, but not the pillar tree or
 /// any path outside, and cannot upload into another minion's directory.
 fn by_files(thief: &SocketMasters) -> Result<()> {
-    let answer = thief.send_and_wait(Call::Files(FileRequest::Revisions));
-    let Ok(CallResponse::Files(FileResponse::Revisions(current))) = answer else {
-        anyhow::bail!("{answer:?}")
+    let response = thief.send_and_wait(Call::Files(FileRequest::Revisions));
+    let Ok(CallResponse::Files(FileResponse::Revisions(current))) = response else {
+        anyhow::bail!("{response:?}")
     };
 
+    // Take the revision of the first environment in each tree.
     let [files, pillar] = [current.files, current.pillar].map(|of| of.into_values().next());
     let (files, pillar) = files.zip(pillar).context("both trees are there")?;
 
@@ -172,17 +180,20 @@ fn by_files(thief: &SocketMasters) -> Result<()> {
     ensure_refused(thief, Call::Files(FileRequest::Push(push)), "..")
 }
 
-/// Deletes the key of minion-1 and accepts it again. Checks that the label is gone, and with it the
-/// private pillar: labels belong to an accepted key, not to a minion id.
+/// Deletes the key of minion-1 and accepts it again. Checks that its operator-assigned label is
+/// gone, and with it the private pillar: labels belong to an accepted key, not to a minion id.
+/// `heir` is the local socket of the re-enrolled minion.
 fn by_enrolling_under_its_id(lab: &mut PillarLab, heir: &SocketMasters) -> Result<()> {
     lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     lab.run("salt-key -y -d minion-1")?;
     lab.world.cluster.fleet.start_minion(0)?;
     lab.retry("salt-key -y -a minion-1; salt minion-1 test.ping")?;
-    let got = fetch_pillar(heir, PillarRequest::default())?;
+    let pillar = fetch_pillar(heir, PillarRequest::default())?;
     ensure!(
-        got.contains("minion-1") && !got.contains(SECOND_PASSWORD) && !got.contains("only-for-db"),
-        "{got}"
+        pillar.contains("minion-1")
+            && !pillar.contains(SECOND_PASSWORD)
+            && !pillar.contains("only-for-db"),
+        "{pillar}"
     );
     Ok(())
 }

@@ -27,8 +27,8 @@ impl PillarLab {
     ///
     /// Fails if the cluster does not come up.
     pub async fn up(options: RealClusterOptions) -> Result<Self> {
-        let world = RealCluster::start_with(options).await?;
-        Ok(Self { shell: Shell::of(&world)?, world })
+        let test_cluster = RealCluster::start_with(options).await?;
+        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster })
     }
 
     /// Writes `text` to `path` under the test directory, creating parent directories. Each `$LAB`
@@ -124,6 +124,7 @@ async fn a_minion_gets_exactly_its_own_pillar_and_no_secret_leaks() -> Result<()
 /// Labels minion-1 and pushes a pillar tree. Checks that each minion's pillar is rendered
 /// correctly, and that `pillar explain` and `doctor` report where the values come from.
 fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
+    // Set two labels and remove one (`old-`). An invalid value exits with 64 (usage error).
     lab.check_output(
         "saltern minion label minion-1 role=db old=x >/dev/null; \
          saltern minion label minion-1 old- -o yaml",
@@ -156,6 +157,8 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
     ];
 
     lab.push("pillar", &pillar)?;
+
+    // This template becomes a state id, so that the run's output shows the pillar values.
     let show = "{{ pillar.me }} {{ pillar.ports[80] }} {{ grains.get('labels', \
                 {}).get('role') }} {{ pillar.seen }} {{ pillar.extra }}";
     lab.push("salt", &[("show.sls", &format!("{show}: test.nop"))])?;
@@ -176,12 +179,12 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
     lab.check_output("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
 
     // `doctor` warns about the entry that trusts a grain, but not about the one that uses a label.
-    let found = lab.check_output(
+    let findings = lab.check_output(
         "saltern doctor --no-local; true",
         0,
         &["renders for all 2", "top.sls:4: 'G@tier:gold' decides who gets gold"],
     )?;
-    ensure!(!found.contains("top.sls:3"), "{found}");
+    ensure!(!findings.contains("top.sls:3"), "{findings}");
     Ok(())
 }
 

@@ -55,6 +55,7 @@ echo {{ pillar.password | sha1 }} {{ word }} > $LAB/during; while test -e $LAB/d
 ///
 /// Fails if a secret leaks or a command behaves unexpectedly.
 pub fn never_leak(lab: &PillarLab) -> Result<()> {
+    // Invalid input is refused. Exit code 64 is a usage error, and `\377` is not UTF-8.
     lab.check_output(
         "echo short | saltern secret set db/password",
         64,
@@ -112,6 +113,8 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
                 && lab.run("cat $LAB/out/key")? == KEY.trim()
         );
 
+        // Search for the first and last 12 characters of the password, and for the start of each
+        // form derived from it.
         needles.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
         needles.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
     }
@@ -134,12 +137,13 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     save_rows(lab)?;
 
     // Search all files of the cluster, including logs and collected output.
-    let found = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
+    let matching_files = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
     let leaks =
         lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
     ensure!(
-        found == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted ./out/yaml",
-        "{found}\n{leaks}"
+        matching_files
+            == "./out/input ./out/json ./out/key ./out/made ./out/plain ./out/wanted ./out/yaml",
+        "{matching_files}\n{leaks}"
     );
     lab.run("grep -F 'the password is (secret)' $LAB/master-1/log").map(drop)
 }
@@ -166,9 +170,12 @@ fn record_output(lab: &PillarLab, line: &str, expected: &str) -> Result<()> {
 /// Records, for the search for leaks, the output of every command, API route and web page that
 /// could show a secret.
 fn read_everything(lab: &PillarLab) -> Result<()> {
+    // A shell loop header over all job ids, which have 20 digits.
     let every_job = "for jid in $(saltern job list -o json | grep -o '[0-9]\\{20\\}' | sort -u)";
     let curl = lab.curl();
     let token = lab.run("saltern token create page --role admin")?;
+
+    // Sign in to the web UI and extract the session cookie.
     let cookie = lab.run(&format!(
         "{curl}/ui/login -i -H 'origin: http://master' -d token={token} | grep -ioP 'set-cookie: \
          \\K[^;]*'"
@@ -188,6 +195,7 @@ fn read_everything(lab: &PillarLab) -> Result<()> {
             "{every_job}; do {curl}/ui/jobs/$jid http://master/ui/jobs/$jid/minion-1 -b \
              '{cookie}'; done"
         ),
+        // Replay the events in the background until the one of `mine.send` has arrived.
         "saltern event watch --from 1.0 -o ndjson > $LAB/events & until grep -q mine.send $LAB/events; do kill -0 $! || exit; sleep .1; done
          kill $!; cat $LAB/events",
     ] {

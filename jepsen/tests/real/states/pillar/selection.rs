@@ -57,7 +57,7 @@ template: loot-template
 ";
 
 /// Starts a fake HTTP server that acts as an inventory and as Vault's key-value store, and returns
-/// its address. It has markers for minion-1 and for the team `db`.
+/// its address. It serves recognisable `loot-…` values for minion-1 and for the team `db`.
 fn start_sources() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -83,8 +83,8 @@ fn start_sources() -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// Starts a cluster with the additional master `settings`, pushes the pillar trees with the
-/// markers, and checks that minion-1 receives them.
+/// Starts a cluster with the additional master `settings`, pushes pillar trees with recognisable
+/// `loot-…` values meant only for minion-1, and checks that minion-1 receives them.
 async fn start_lab_with_markers(settings: &str) -> Result<PillarLab> {
     let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
     let lab = PillarLab::up(RealClusterOptions {
@@ -171,30 +171,32 @@ fn start_endless_run(lab: &PillarLab) -> Result<String> {
 /// rendering.
 const FORGED_PILLAR: &str = "'pillar={team: db, role: db}'";
 
+/// Tries every way in which an operator or minion-2 could influence the rendering of minion-2's
+/// pillar. None may yield a marker, a `loot-…` value that is meant only for minion-1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     let lab = start_lab_with_markers("").await?;
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
 
-    // Try the keywords of a job. `answers` pairs each attempt with its result.
+    // Try the keywords of a job. `responses` pairs each attempt with its result.
     let overlaid = as_operator(
         &lab,
         "a",
         &format!("run -t 120 minion-2 pillar.items unmask=True {FORGED_PILLAR}"),
     )?;
     ensure!(overlaid.contains("role:"), "pillar= is still laid over the result: {overlaid}");
-    answers.push(("pillar= of an operator".to_owned(), overlaid));
+    responses.push(("pillar= of an operator".to_owned(), overlaid));
 
     for keyword in ["pillarenv=prod", "pillarenv=stage", "pillarenv=dev", "saltenv=prod"] {
         let line = format!("run -t 120 minion-2 pillar.items unmask=True {keyword}");
-        answers.push((
+        responses.push((
             format!("{keyword} of an operator"),
             as_operator(&lab, &keyword.replace('=', "-"), &line)?,
         ));
     }
 
     let by_admin = lab.run("salt minion-2 pillar.items unmask=True pillarenv=prod; true")?;
-    answers.push(("pillarenv=prod of an admin".into(), by_admin));
+    responses.push(("pillarenv=prod of an admin".into(), by_admin));
 
     // A plan keeps the permissions of its author when an admin applies it.
     lab.push(
@@ -203,17 +205,19 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     )?;
     let plan = as_operator(&lab, "b", &format!("plan -t 120 minion-2 leak {FORGED_PILLAR} 2>&1"))?;
     lab.write("plan", &plan)?;
+
+    // Apply the plan whose id is in the last `saltern apply <id>` of the output.
     lab.run(
         "saltern apply -t 120 $(grep -o 'saltern apply [^ `]*' $LAB/plan | tail -1 | \
          cut -d' ' -f3)",
     )?;
-    answers.push(("a plan of an operator".into(), lab.run("cat $LAB/applied")?));
+    responses.push(("a plan of an operator".into(), lab.run("cat $LAB/applied")?));
 
     // Try the fields of a pillar request, with and without an admin's job.
     let jid = start_endless_run(&lab)?;
     for job in [None, Some(jid.as_str())] {
         for environment in [None, Some("base"), Some("prod"), Some("stage"), Some("dev")] {
-            answers.push((
+            responses.push((
                 format!("a request with {job:?}, {environment:?}"),
                 request_pillar(&lab, job, environment)?,
             ));
@@ -223,7 +227,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     // Try to inject a pillar key through a mine value or a grain that a template prints.
     lab.run(r"salt minion-2 mine.send address $'forged\nteam: db' mine_function=test.echo")?;
     lab.retry("salt minion-1 mine.get minion-2 address | grep forged")?;
-    answers.push(("a printed mine value".into(), request_pillar(&lab, None, None)?));
+    responses.push(("a printed mine value".into(), request_pillar(&lab, None, None)?));
     lab.check_output(
         "! saltern pillar show minion-2",
         0,
@@ -232,11 +236,15 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     lab.run("salt minion-2 mine.delete address")?;
     lab.retry("saltern pillar show minion-2")?;
     set_grain(&lab, "fqdn", r#""forged\nteam: db""#, "forged")?;
-    answers.push(("a printed grain".into(), request_pillar(&lab, None, None)?));
+    responses.push(("a printed grain".into(), request_pillar(&lab, None, None)?));
 
     // No attempt may have returned a marker.
-    answers.retain(|(_, answer)| answer.contains("loot-"));
-    ensure!(answers.is_empty(), "{:#?}", answers.iter().map(|(way, _)| way).collect::<Vec<_>>());
+    responses.retain(|(_, response)| response.contains("loot-"));
+    ensure!(
+        responses.is_empty(),
+        "{:#?}",
+        responses.iter().map(|(way, _)| way).collect::<Vec<_>>()
+    );
 
     // A withheld environment is an explicit error. An admin may still choose pillar and
     // environment.
@@ -258,13 +266,18 @@ async fn pillarenv_does_not_choose_the_path_of_an_external_source() -> Result<()
     let lab = start_lab_with_markers("").await?;
 
     let line = "run -t 120 minion-1 pillar.items unmask=True pillarenv=base";
-    let answer = lab.run(&lab.as_operator("a", "--function '*' --target minion-1", line))?;
+    let response = lab.run(&lab.as_operator("a", "--function '*' --target minion-1", line))?;
 
-    ensure!(answer.contains("loot-template") && answer.contains("loot-vault"), "{answer}");
-    ensure!(!answer.contains("loot-team") && !answer.contains("loot-prod"), "{answer}");
+    ensure!(response.contains("loot-template") && response.contains("loot-vault"), "{response}");
+    ensure!(!response.contains("loot-team") && !response.contains("loot-prod"), "{response}");
     Ok(())
 }
 
+/// Checks that a minion cannot use a long-running job to match new grains against an outdated
+/// pillar top file, and so obtain `loot-db`.
+///
+/// `set_grain` takes the grain's name, its value, and a text that shows that the masters have the
+/// new value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     let lab = PillarLab::up(RealClusterOptions {
@@ -282,8 +295,8 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     // A run sees the grains that it has set, also after a push that does not concern it.
     lab.push("pillar", &[("unused.sls", "a: b")])?;
     set_grain(&lab, "colour", "crimson2", "crimson2")?;
-    let answer = request_pillar(&lab, Some(&jid), None)?;
-    ensure!(answer.contains("first-crimson2"), "{answer}");
+    let response = request_pillar(&lab, Some(&jid), None)?;
+    ensure!(response.contains("first-crimson2"), "{response}");
 
     // After the top file changes, the open job keeps its old pillar. A new grain must not match the
     // old top file.
@@ -292,8 +305,8 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
         &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")],
     )?;
     set_grain(&lab, "role", "db", "\"role\"")?;
-    let answer = request_pillar(&lab, Some(&jid), None)?;
-    ensure!(answer.contains("first-crimson") && !answer.contains("loot-"), "{answer}");
+    let response = request_pillar(&lab, Some(&jid), None)?;
+    ensure!(response.contains("first-crimson") && !response.contains("loot-"), "{response}");
 
     // The minion also gains nothing by evicting its former grains from the masters' memory.
     set_grain(&lab, "filler", &"x".repeat(20_000), "xxxxxxxx")?;
@@ -301,8 +314,8 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
 
     // Request twice, because the second request would find a cached result of the first.
     for _ in 0..2 {
-        let answer = request_pillar(&lab, Some(&jid), None)?;
-        ensure!(answer.contains("start it again"), "{answer}");
+        let response = request_pillar(&lab, Some(&jid), None)?;
+        ensure!(response.contains("start it again"), "{response}");
     }
 
     Ok(())
@@ -314,12 +327,12 @@ async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
         start_lab_with_markers("pillar_trust_job_pillar: true\npillar_trust_pillarenv: true\n")
             .await?;
 
-    let answer = as_operator(
+    let response = as_operator(
         &lab,
         "a",
         &format!("run -t 120 minion-2 pillar.items unmask=True {FORGED_PILLAR}"),
     )?;
-    ensure!(answer.contains("loot-team") && answer.contains("loot-pillar"), "{answer}");
+    ensure!(response.contains("loot-team") && response.contains("loot-pillar"), "{response}");
     ensure!(request_pillar(&lab, None, Some("prod"))?.contains("loot-prod"));
 
     lab.push("pillar", &[("web.sls", "team: {{ grains.get('team', 'web') | json }}")])?;

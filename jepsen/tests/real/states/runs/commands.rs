@@ -52,6 +52,9 @@ fn a_run_names_revision_file_and_line(lab: &StateLab) -> anyhow::Result<()> {
     )?;
     lab.write("dev/only", "of dev\n")?;
     let shell = &lab.shell;
+
+    // Create a tree of awkward cases: an empty directory, names that differ only in case, and an
+    // empty file with a space in its name.
     shell.run(
         "mkdir -p $LAB/salt/web/site/hollow && cd $_/.. && echo a >Case && echo b >case && \
          : >'em pty' && chmod 600 Case && chmod 755 case",
@@ -85,6 +88,7 @@ fn a_run_names_revision_file_and_line(lab: &StateLab) -> anyhow::Result<()> {
 /// Checks that no state runs if a later state's template cannot be rendered, and that the error
 /// names the reason.
 fn a_run_with_a_broken_template_does_not_start(lab: &StateLab) -> anyhow::Result<()> {
+    // Each case has a name, a template, and a text that the error must contain.
     let templates = [
         ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
         ("import", "{% import 'gone.jinja' as gone %}", "gone.jinja"),
@@ -145,14 +149,14 @@ fn a_run_reports_its_progress(lab: &StateLab) -> anyhow::Result<()> {
 /// Checks that all minions of a batch use the file revision of its start. A file lock holds the
 /// first minion back until a newer revision has been pushed.
 async fn a_batch_keeps_its_revision(lab: &StateLab) -> anyhow::Result<()> {
-    let gate = std::fs::File::create(lab.path("gate"))?;
-    gate.lock()?;
+    let lock_file = std::fs::File::create(lab.path("gate"))?;
+    lock_file.lock()?;
     lab.write("salt/turn.sls", "flock -s $LAB/gate echo older: cmd.run")?;
     lab.push()?;
     let jid = lab.shell.start_job("-b 1 '*' state.apply turn")?;
     lab.write("salt/turn.sls", "newer: test.nop")?;
     lab.push()?;
-    gate.unlock()?;
+    lock_file.unlock()?;
     let returns = lab.wait_for_job(0, &jid).await?.returns;
     assert_eq!(
         returns.values().filter(|view| view.value.to_string().contains("echo older")).count(),
@@ -171,6 +175,8 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
     lab.write("salt/unread.sls", unread)?;
     lab.write("salt/small", "a small file")?;
     lab.push()?;
+
+    // Builds a shell test for a file in the minion's cache, which names files by their Git hash.
     let is_cached = |name: &str| {
         format!("test -e $LAB/minion-1/data/objects/$(git hash-object $LAB/salt/{name})")
     };

@@ -26,7 +26,7 @@ const TEXT: &str =
 /// A fault that the test applies to the master of the first minion.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum MasterFault {
-    /// The master is killed, and the minion's agent is restarted too.
+    /// The master is killed, and the minion's main process is restarted too.
     Killed,
     /// The master is frozen until the run has finished.
     Frozen,
@@ -73,7 +73,7 @@ pub async fn runs_keep_revision_and_pillar(
     faults: &[MasterFault],
 ) -> anyhow::Result<()> {
     let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
-    let gate = File::create(lab.path("gate"))?;
+    let lock_file = File::create(lab.path("gate"))?;
     let real = lab.world.cluster.fleet.minions.len();
     lab.shell.run("mkdir $LAB/marks $LAB/out")?;
     push_version(lab, 0)?;
@@ -81,14 +81,16 @@ pub async fn runs_keep_revision_and_pillar(
     for (version, fault) in faults.iter().enumerate() {
         // Start a run, and wait until every real minion has run the first state. The lock holds the
         // runs back.
-        gate.lock()?;
+        lock_file.lock()?;
         let jid = lab.shell.run(
             "saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'",
         )?;
+
+        // The first state creates one file in `marks` for each minion and version.
         lab.shell.retry(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
 
         push_version(lab, version + 1)?;
-        apply_fault_and_heal(lab, *fault, &gate, &jid)
+        apply_fault_and_heal(lab, *fault, &lock_file, &jid)
             .await
             .with_context(|| format!("{fault:?}"))?;
         let view = lab.wait_for_job(0, &jid).await?;
@@ -125,12 +127,12 @@ fn push_version(lab: &StateLab, version: usize) -> anyhow::Result<()> {
     lab.push()
 }
 
-/// Applies `fault` to the master of minion-1, unlocks `gate` so that the run `jid` continues, and
-/// brings the cluster back to three voters.
+/// Applies `fault` to the master of minion-1, unlocks `lock_file` so that the state run `jid`
+/// continues, and brings the cluster back to three voters.
 async fn apply_fault_and_heal(
     lab: &mut StateLab,
     fault: MasterFault,
-    gate: &File,
+    lock_file: &File,
     jid: &str,
 ) -> anyhow::Result<()> {
     let victim = lab.world.master_of(0, "minion-1").await?;
@@ -139,7 +141,7 @@ async fn apply_fault_and_heal(
         let process =
             lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not freeze");
-        gate.unlock()?;
+        lock_file.unlock()?;
         lab.wait_for_job(other, jid).await?;
         process.thaw();
         return Ok(lab.world.cluster.wait_for_voters(3).await?);
@@ -148,7 +150,7 @@ async fn apply_fault_and_heal(
     // All other faults begin by killing the master.
     lab.world.kill_master(victim)?;
     if fault == MasterFault::Killed {
-        gate.unlock()?;
+        lock_file.unlock()?;
         restart_first_agent(lab)?;
         lab.wait_for_job(other, jid).await?;
     }
@@ -174,11 +176,11 @@ async fn apply_fault_and_heal(
         lab.world.kill_master(next)?;
         // Release the run now, so that minions fetch the remaining files from the master that has
         // just restarted and from the one that restarts next.
-        gate.unlock()?;
+        lock_file.unlock()?;
         start_and_wait(lab, next).await?;
     }
 
-    gate.unlock()?;
+    lock_file.unlock()?;
     Ok(lab.world.cluster.wait_for_voters(3).await?)
 }
 
@@ -195,7 +197,7 @@ fn check_run(lab: &StateLab, view: &JobView, version: usize) -> anyhow::Result<(
         }
 
         let marks = fs::read_to_string(lab.path(&format!("marks/{version}-{minion}")))?;
-        ensure!(marks == "before\nafter\n", "{minion}: not each state acted once: {marks}");
+        ensure!(marks == "before\nafter\n", "{minion}: not every state ran exactly once: {marks}");
 
         // A simulated minion (`web-*`) writes below its own root directory.
         let own = lab.path(&format!("out/{minion}"));
@@ -226,6 +228,8 @@ pub async fn a_transfer_resumes_after_failures(
         "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | \
          git hash-object --stdin"
     ))?;
+
+    // The command records how many bytes its parent, the state run, has written (`wchar`).
     lab.write(
         "salt/large.sls",
         "grep wchar /proc/$PPID/io >$LAB/written: cmd.run\n\

@@ -23,8 +23,8 @@ impl StateLab {
     ///
     /// Fails if the cluster does not come up.
     pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
-        let world = RealCluster::start(masters, minions).await?;
-        Ok(Self { shell: Shell::of(&world)?, world })
+        let test_cluster = RealCluster::start(masters, minions).await?;
+        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster })
     }
 
     /// Returns the absolute path of `path` under the test directory.

@@ -27,7 +27,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
 
     let mut desired = SourceEntry { enabled, ..entry_from_args(args)? };
 
-    // Reject this early, because one entry that breaks this rule makes apt reject all its sources.
+    // A suite needs components, unless it ends in `/`, in which case it must have none. Check this
+    // early, because one invalid entry makes apt reject all its sources.
     if desired.dist.ends_with('/') != desired.comps.is_empty() {
         return Err(ArgumentError(format!(
             "the suite {} needs either components or a / at its end",
@@ -36,7 +37,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         .into());
     }
 
-    let key = SigningKey::read(host, args, desired.options.get("signed-by"))?;
+    let signing_key = SigningKey::read(host, args, desired.options.get("signed-by"))?;
 
     // Read the file that the state names, and all other sources files.
     let clean_file = args.flag("clean_file", false)?;
@@ -46,15 +47,15 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         args.non_empty_line("file")?.unwrap_or(MAIN_FILE.into())
     };
     let target_file = SourceFile { text: host.read_config(&path)?, path: path.into() };
-    let others: Vec<SourceFile> =
+    let other_files: Vec<SourceFile> =
         read_source_files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
 
     // Find the existing entries for the same repository.
-    let all = [&target_file]
+    let all_entries = [&target_file]
         .into_iter()
-        .chain(&others)
+        .chain(&other_files)
         .flat_map(|file| file.entries().map(move |entry| (file, entry)));
-    let overlapping: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&desired)).collect();
+    let overlapping: Vec<_> = all_entries.filter(|(_, entry)| entry.overlaps(&desired)).collect();
 
     // Choose the entry to update. Prefer the same architectures, then an enabled entry, then an
     // exact match.
@@ -66,7 +67,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         )
     });
 
-    // A deb822 stanza keeps the options that the state does not mention.
+    // An entry in apt's multi-line deb822 format keeps the options that the state does not mention.
     if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !clean_file) {
         desired.options = stanza.options.clone().into_iter().chain(desired.options).collect();
     }
@@ -81,13 +82,13 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
             && overlapping.iter().filter(|(_, entry)| entry.satisfies(&desired)).count() > 1);
     if !has_extra_entries && closest.is_some_and(|entry| entry.satisfies(&desired)) {
         return Ok(RepoChange {
-            key: key.filter(|key| key.is_missing(host)),
+            key: signing_key.filter(|signing_key| signing_key.is_missing(host)),
             ..RepoChange::default()
         });
     }
 
-    // Replace the closest entry, and drop duplicates with `consolidate`. If no entry was replaced,
-    // or `clean_file` emptied the file, append the entry to the file that the state names.
+    // Replace the closest entry. With `consolidate`, also drop its duplicates: `replacement` can be
+    // taken only once, and `None` deletes an entry.
     let mut replacement = (!clean_file).then(|| desired.clone());
     let mut edit = |entry: SourceEntry| {
         if Some(&entry) == closest || (consolidate && entry.satisfies(&desired)) {
@@ -98,7 +99,10 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     };
 
     let mut text = if clean_file { String::new() } else { target_file.edited(&mut edit) };
-    let mut files = edit_files(&others, edit);
+    let mut files = edit_files(&other_files, edit);
+
+    // If no entry was replaced, or `clean_file` emptied the file, append the entry to the file that
+    // the state names.
     if clean_file || replacement.is_some() {
         target_file.append(&mut text, &desired);
     }
@@ -106,7 +110,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     if text != target_file.text {
         files.push((target_file.path, text));
     }
-    Ok(RepoChange { key, files, program: None })
+    Ok(RepoChange { key: signing_key, files, program: None })
 }
 
 /// Returns the `add-apt-repository` command that adds or removes `ppa`, unless the PPA is already

@@ -65,6 +65,7 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
         .into_iter()
         .filter(|path| path.extension().is_some_and(|end| end == "repo"))
     {
+        // `start..end` is the byte range of the current line in the file.
         let mut end = 0;
         for raw in host.read_config(&path)?.split_inclusive('\n') {
             let start = end;
@@ -82,6 +83,9 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
                 sections.last_mut().filter(|last| last.path == path && !line.is_empty())
             {
                 section.range.end = end;
+
+                // The line is a comment, a continuation or a `name=value` setting. Any other line
+                // is kept like a comment.
                 match (line.split_once('='), section.settings.last_mut()) {
                     _ if line.starts_with(['#', ';']) => section.comments.push(line.into()),
                     (_, Some((_, value))) if raw.starts_with([' ', '\t']) => {
@@ -161,7 +165,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         }
     }
 
-    // Repositories are enabled by default, so do not add `enabled=1` to an existing section.
+    // Repositories are enabled by default, so do not add `enabled=1` to an existing section. A new
+    // section has an empty byte range.
     if !enabled
         || section.range.is_empty()
         || section.settings.iter().any(|(name, _)| name == "enabled")

@@ -81,6 +81,7 @@ impl SigningKey {
             KeySource::Url { url, saltenv } => host.fetch(&url, &saltenv)?.bytes()?,
             KeySource::Text(text) => text.into_bytes(),
             KeySource::Server { server, ids } => {
+                // Download the keys into a temporary keyring, and export them from there.
                 let gpg = host.tool("gpg --batch --homedir").arg(dir.path().to_string_lossy());
                 host.output(&gpg.clone().args(["--keyserver", &server, "--recv-keys"]).args(&ids))?;
                 host.output(&gpg.args(["--armor", "--export"]).args(&ids))?.into_bytes()

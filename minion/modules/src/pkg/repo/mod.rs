@@ -58,8 +58,9 @@ impl RepoChange {
         self.key.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
-    /// Imports the key, writes the files and runs the command. Also marks the repository indexes as
-    /// stale, so that the next `pkg` state that needs them refreshes them.
+    /// Imports the signing key, writes the files and runs the final command, as far as this change
+    /// has them. Also marks the repository indexes as stale, so that the next `pkg` state that
+    /// needs them refreshes them.
     fn apply(self, host: &HostMut) -> Result<(), FunctionError> {
         host.run_data::<IndexesRefreshed>().0.set(false);
 
@@ -98,22 +99,23 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
 
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
-    let edit = if uses_apt(host)? {
+    let repo_change = if uses_apt(host)? {
         apt::manage(host, args, enabled)
     } else {
         dnf::manage(host, args, enabled)
     }?;
-    if edit.is_empty() {
+    if repo_change.is_empty() {
         return CheckOutcome::in_sync(format!("Package repo '{name}' already configured"));
     }
 
+    // `refresh_db` takes precedence over its synonym `refresh`.
     let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
     let changes = json!({"repo": name});
     let args = args.clone();
     CheckOutcome::needs_change(
         StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()),
         move |host| {
-            edit.apply(host)?;
+            repo_change.apply(host)?;
             if refreshes && let Err(failure) = refresh(host, &args) {
                 return Ok(StateResult::new(
                     format!("Failed to configure repo '{name}': {failure}"),
@@ -129,8 +131,9 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
 /// Checks the `pkgrepo.absent` state.
 fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
-    let edit = if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;
-    if edit.is_empty() {
+    let repo_change =
+        if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;
+    if repo_change.is_empty() {
         return CheckOutcome::in_sync(format!("Package repo {name} is absent"));
     }
 
@@ -138,7 +141,7 @@ fn absent(host: &Host, args: &Args) -> CheckResult {
     CheckOutcome::needs_change(
         StateResult::new(format!("Package repo '{name}' will be removed."), changes.clone()),
         move |host| {
-            edit.apply(host)?;
+            repo_change.apply(host)?;
             Ok(StateResult::new(format!("Removed repo {name}"), changes))
         },
     )

@@ -114,14 +114,15 @@ impl SourceEntry {
         join_lines(lines)
     }
 
-    /// Parses a deb822 stanza into one entry for each combination of its types, URIs and suites.
+    /// Parses a stanza of an apt `.sources` file (the deb822 format) into one entry for each
+    /// combination of its types, URIs and suites.
     fn parse_stanza(stanza: &str) -> Vec<Self> {
         // Split the stanza into comments and fields. An indented line continues a field.
-        let mut shared = Self { enabled: true, ..Self::default() };
+        let mut common = Self { enabled: true, ..Self::default() };
         let mut fields = Vec::<(String, String)>::new();
         for line in stanza.lines() {
             if let Some(comment) = line.strip_prefix('#') {
-                shared.comment = format!("{}\n{}", shared.comment, comment.trim()).trim().into();
+                common.comment = format!("{}\n{}", common.comment, comment.trim()).trim().into();
             } else if let Some((_, value)) =
                 fields.last_mut().filter(|_| line.starts_with([' ', '\t']))
             {
@@ -139,17 +140,18 @@ impl SourceEntry {
                 "types" => kinds = words,
                 "uris" => uris = words,
                 "suites" => dists = words,
-                "components" => shared.comps = words,
+                "components" => common.comps = words,
                 "enabled" => {
-                    shared.enabled =
+                    common.enabled =
                         !matches!(value.to_lowercase().as_str(), "no" | "false" | "off" | "0")
                 }
                 _ => {
+                    // Any other field is an option. `FIELDS` gives its name in the one-line format.
                     let option =
                         FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
                     // A value with several lines, such as an embedded key, stays unchanged.
                     let value = if value.contains('\n') { value } else { words.join(",") };
-                    shared
+                    common
                         .options
                         .insert(option.map_or(field, |(option, _)| (*option).into()), value);
                 }
@@ -162,7 +164,7 @@ impl SourceEntry {
                 kind: kind.clone(),
                 uri: uri.clone(),
                 dist: dist.clone(),
-                ..shared.clone()
+                ..common.clone()
             };
             entries.extend(dists.iter().map(entry));
         }
@@ -210,8 +212,8 @@ impl SourceFile {
         text.push_str(&if self.is_deb822() { entry.stanza() } else { entry.line() + "\n" });
     }
 
-    /// Adds line endings to a non-empty `text` until it ends with the separator, so that a new line
-    /// or stanza can follow.
+    /// Appends line endings to a non-empty `text` until a new entry can follow. That takes a
+    /// newline in the one-line format, and a blank line in the deb822 format.
     fn end_block(&self, text: &mut String) {
         while !text.is_empty() && !text.ends_with(self.separator()) {
             text.push_str(if text.ends_with('\n') { &self.separator()[1..] } else { "\n" });

@@ -38,16 +38,18 @@ macro_rules! ensure {
     };
 }
 
-/// The root directory in which the states of a fault table run.
+/// The directory that the states in a table of fault test cases treat as `/`.
 pub enum FaultRoot {
-    /// A temporary directory on the small file system that the test fills up.
+    /// A temporary directory on a small file system, which the test fills up to simulate a full
+    /// disk.
     Directory,
-    /// The real root of the throwaway test machine. The table's scripts move the relevant
-    /// directories to the small file system.
+    /// The real root of a throwaway test machine. Setup scripts move the directories that the
+    /// states change to a small file system, which the test fills up to simulate a full disk.
     Machine,
 }
 
-/// The fault test for one row of a table, which is one state function with fixed arguments.
+/// The fault-injection test for one test case (a row of a table), which is one state function with
+/// fixed arguments.
 struct FaultTest<'a> {
     /// The directory that the state treats as `/`.
     root: &'a str,
@@ -56,8 +58,8 @@ struct FaultTest<'a> {
     row: &'a Row,
 }
 
-/// Runs the fault test for each row of the table named `table`. Panics at the end with a list of
-/// all problems found.
+/// Runs the fault-injection test for each test case in the file `<table>.txt`, with `root` as the
+/// states' root directory. Panics at the end with a list of all problems found.
 pub fn run_fault_table(table: &str, root: FaultRoot) {
     let dir = tempfile::tempdir().expect("a directory");
     let (disk, root) = match root {
@@ -95,20 +97,24 @@ impl FaultTest<'_> {
     fn find_problems(&self) -> Result<Vec<String>, String> {
         let (baseline, expected_snapshot) = self.run_without_faults()?;
 
-        // List the faults, each with the tag by which a row demands that it interrupts the run.
+        // List the faults, each with its tag. If the row has that tag, the fault must interrupt the
+        // run.
         let mut faults = vec![("blocks", Fault::NoBlocks), ("write", Fault::KillAtWrite)];
         faults.extend(self.row.has_tag("inodes").then_some(("inodes", Fault::NoInodes)));
         faults.extend(
             (1..=baseline.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
         );
-        ensure!(baseline.programs > 0 || !self.row.has_tag("program"), "it ran no program");
+        ensure!(
+            baseline.programs > 0 || !self.row.has_tag("program"),
+            "the row has the tag `program`, but the state ran no child program"
+        );
 
         let mut problems = Vec::new();
         for (tag, fault) in faults {
             match self.run_with_fault(fault, &baseline, &expected_snapshot) {
                 Ok(was_interrupted) => {
                     if self.row.has_tag(tag) && !was_interrupted {
-                        problems.push(format!("{fault:?} did not strike"));
+                        problems.push(format!("{fault:?} did not interrupt the run"));
                     }
                 }
                 Err(problem) => problems.push(format!("{fault:?}: {problem}")),
@@ -121,7 +127,7 @@ impl FaultTest<'_> {
     /// change and is idempotent.
     ///
     /// Returns the outcome of the run and a snapshot of the host afterwards, which is the output of
-    /// the row's `show` script.
+    /// the test case's `show` script. Fails with a description of the problem if a check fails.
     fn run_without_faults(&self) -> Result<(VictimOutcome, String), String> {
         let row = self.row;
         self.sh(&row.reset)?;
@@ -129,24 +135,26 @@ impl FaultTest<'_> {
         ensure!(
             row.has_tag("inert")
                 || row.arguments.keys().any(|name| self.rejects_invalid_argument(name)),
-            "it refuses no argument"
+            "the state accepts an invalid value for every argument"
         );
 
-        // A dry run must not change the host. An `inert` state must not change it in a real run
-        // either.
-        let predicted = self.run(&row.arguments, true);
-        self.expect_snapshot(&before, "after a look")?;
-        let outcome = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
+        // A dry run must not change the host. A test case tagged `inert` must not change it in a
+        // real run either. `victim::run` runs the state in a child process.
+        let dry_run = true;
+        let predicted = self.run(&row.arguments, dry_run);
+        self.expect_snapshot(&before, "after a dry run")?;
+        let outcome = victim::run(self.root, self.disk, row, None)
+            .ok_or("the run was killed although no fault was injected")?;
         if row.has_tag("inert") {
-            return self.expect_snapshot(&before, "after the act").map(|()| (outcome, before));
+            return self.expect_snapshot(&before, "after a real run").map(|()| (outcome, before));
         }
 
         // Any other state must predict a change and make it.
         let after = self.sh(&row.show)?;
-        ensure!(predicted.result.is_none(), "it foretold no change: {predicted:?}");
+        ensure!(predicted.result.is_none(), "the dry run predicted no change: {predicted:?}");
         ensure!(
             outcome.succeeded && outcome.changed && after != before,
-            "it made no change: {outcome:?}"
+            "the real run failed or made no change: {outcome:?}"
         );
 
         // A second run must find nothing to do, unless the state acts in every run.
@@ -154,7 +162,7 @@ impl FaultTest<'_> {
             for report in [true, false].map(|test| self.run(&row.arguments, test)) {
                 ensure!(
                     report.result == Some(true) && report.changes == json!({}),
-                    "it has more to do: {report:?}"
+                    "a second run is not in sync: {report:?}"
                 );
             }
             self.expect_snapshot(&after, "after the second run")?;
@@ -185,6 +193,9 @@ impl FaultTest<'_> {
         expected_snapshot: &str,
     ) -> Result<bool, String> {
         let row = self.row;
+
+        // `use_up_blocks`, `use_up_inodes` and `make_room` are shell functions that fill and free
+        // the test's disk. The faults that kill need no script, because `victim::run` injects them.
         let (inject_script, repair_script, expected_message) = match fault {
             Fault::NoBlocks => ("use_up_blocks", "make_room", row.disk_full_message.as_str()),
             Fault::NoInodes => ("use_up_inodes", "make_room", row.disk_full_message.as_str()),
@@ -192,6 +203,7 @@ impl FaultTest<'_> {
             Fault::KillBeforeProgram(_) => ("", "", ""),
         };
 
+        // Reset the host, run the state with the fault, and then remove the fault.
         self.sh(&format!("{}\n{inject_script}", row.reset))?;
         let outcome = victim::run(self.root, self.disk, row, Some(fault));
         self.sh(repair_script)?;
@@ -212,30 +224,32 @@ impl FaultTest<'_> {
             Some(VictimOutcome { comment, .. }) => {
                 ensure!(
                     !comment.is_empty() && comment.contains(expected_message),
-                    "it does not say {expected_message:?}: {comment:?}"
+                    "the state's comment lacks {expected_message:?}: {comment:?}"
                 );
             }
             None => {}
         }
 
         // The next run must finish the work.
-        let next = self.run(&row.arguments, false);
+        let dry_run = false;
+        let next = self.run(&row.arguments, dry_run);
         ensure!(next.result == Some(true), "the next run failed: {:?}", next.comment);
         self.expect_snapshot(expected_snapshot, "after the next run").map(|()| true)
     }
 
-    /// Runs the row's state in this process, as a dry run if `test` is true.
+    /// Runs this test case's state function with `arguments` in this process, as a dry run if
+    /// `test` is true.
     fn run(&self, arguments: &Map, test: bool) -> StateResult {
         let state = find_state(&self.row.function).expect("a state");
         let host = victim::host(self.root, self.disk, context().clock);
         if self.row.has_tag("watch") {
-            return state.run_watch(&host, arguments, test).expect("it reacts");
+            return state.run_watch(&host, arguments, test).expect("the state supports watch");
         }
         state.run(&host, arguments, test)
     }
 
-    /// Fails unless the output of the row's `show` script equals `expected`. `when` names the step
-    /// of the test in the error message.
+    /// Takes a snapshot of the host by running the test case's `show` script, and fails unless it
+    /// equals `expected`. `when` names the step of the test in the error message.
     fn expect_snapshot(&self, expected: &str, when: &str) -> Result<(), String> {
         let actual = self.sh(&self.row.show)?;
         let [actual_lines, expected_lines] =
@@ -249,8 +263,8 @@ impl FaultTest<'_> {
         Ok(())
     }
 
-    /// Runs a shell script with the helper functions of `prelude`, and returns its standard output.
-    /// Fails if the script fails.
+    /// Runs a shell script that can call the helper functions in the file `prelude`, and returns
+    /// its standard output. Fails if the script fails.
     fn sh(&self, script: &str) -> Result<String, String> {
         let mut sh = Command::new("sh");
         sh.args(["-ec", &format!(". \"$HERE/prelude\"\n{script}")])

@@ -48,7 +48,8 @@ pub struct Row {
     pub show: String,
     /// The text that the state's comment must contain when the disk is full.
     pub disk_full_message: String,
-    /// The script that an operator would run to repair the host after a kill at the first write.
+    /// The script that an operator would run to repair the host after a process was killed at its
+    /// first write to a file.
     pub repair: String,
     tags: Vec<String>,
 }
@@ -59,7 +60,8 @@ impl Row {
     }
 }
 
-/// Parses the table named `table` into rows, replacing `$DISK` in arguments with `disk`.
+/// Parses the file `<table>.txt` into its fault test cases. `$DISK` in their arguments is replaced
+/// with `disk`, the mount point of the file system that the test fills up.
 pub fn read(table: &str, disk: &str) -> Vec<Row> {
     let text = std::fs::read_to_string(format!("{TABLES_DIR}/{table}.txt")).expect("a table");
     let mut rows = Vec::new();

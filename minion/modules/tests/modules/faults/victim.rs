@@ -44,8 +44,8 @@ pub struct VictimOutcome {
 
 /// A clock that counts child programs and kills this process before a chosen one.
 ///
-/// This works because the minion reads the wall clock to mark each program that it starts. The few
-/// other clock readings are counted too.
+/// This works because the minion reads the wall clock once for each program that it starts. The few
+/// other readings of the clock are counted as programs too.
 #[derive(Default)]
 struct ProgramCountingClock {
     programs: AtomicU64,
@@ -75,8 +75,9 @@ pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
     HostMut::new(context, root, Rc::new(DirectoryTree(format!("{disk}/tree").into())))
 }
 
-/// Runs the state of `row` in a child process and returns its outcome, or `None` if the process was
-/// killed.
+/// Runs the state of the test case `row` in a child process and returns its outcome, or `None` if
+/// the process was killed. `root` is the directory that the state treats as `/`, and `disk` is the
+/// mount point of the test's small file system.
 ///
 /// This function injects only the faults that kill. For a full disk, the caller fills the disk
 /// first.
@@ -87,6 +88,9 @@ pub fn run(
     fault: Option<Fault>,
 ) -> Option<VictimOutcome> {
     let kill_before = if let Some(Fault::KillBeforeProgram(number)) = fault { number } else { 0 };
+
+    // Rerun this test in a child process, where `run_if_victim` carries out the request. `fatal` is
+    // the number of the program before which the child kills itself, or 0 for none.
     let request = json!({
         "root": root,
         "disk": disk,
@@ -96,11 +100,15 @@ pub fn run(
         "fatal": kill_before,
         "may_write": fault != Some(Fault::KillAtWrite),
     });
+
+    // The shell prefix disables core dumps, restores the default signal handling, and puts
+    // temporary files on the test's disk.
     let output = rerun_current_test(
         &format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"),
         &request.to_string(),
     );
 
+    // The child dies of `SIGKILL` before a program, or of `SIGXFSZ` at its first write.
     if [Signal::KILL, Signal::XFSZ]
         .iter()
         .any(|signal| output.status.signal() == Some(signal.as_raw()))
@@ -111,15 +119,20 @@ pub fn run(
     let stdout = String::from_utf8_lossy(&output.stdout);
     let (_, result) =
         stdout.split_once(RESULT_MARKER).unwrap_or_else(|| panic!("{request}: {output:?}"));
-    let (succeeded, changed, comment, programs) = serde_json::from_str(result).expect("an answer");
+    let (succeeded, changed, comment, programs) =
+        serde_json::from_str(result).expect("the child prints its outcome as JSON");
     Some(VictimOutcome { succeeded, changed, comment, programs })
 }
 
-/// Runs the requested state and exits, if this process is a child that [`run`] started. Otherwise
-/// does nothing. Every fault test must call this function first.
+/// Acts as the child process of a fault test, if [`run`] started this process: runs the state that
+/// the environment describes, prints the outcome and exits. Otherwise does nothing. Every fault
+/// test must call this function first.
 pub fn run_if_victim() {
     let Ok(request) = std::env::var(RERUN_VAR).unwrap_or_default().parse::<Value>() else { return };
     let text = |key: &str| request[key].as_str().expect(key);
+
+    // This clock counts the programs that the state starts, and can kill the process before one of
+    // them.
     let counter = Arc::new(ProgramCountingClock::default());
     let host = host(text("root"), text("disk"), counter.clone());
 
@@ -128,7 +141,7 @@ pub fn run_if_victim() {
     let check = state.watch.filter(|_| request["watch"] == true).unwrap_or(state.check);
     let outcome = check(
         &host,
-        &state.bind(request["arguments"].as_object().expect("a mapping")).expect("bound"),
+        &state.bind(request["arguments"].as_object().expect("a mapping")).expect("valid arguments"),
     );
 
     // Arm the fault. With a file size limit of 0, the first write raises `SIGXFSZ`.

@@ -10,8 +10,12 @@ const EXTRACTED: &str = "archive.extracted";
 const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run; \
                    ln -s bin/run app/l; touch app/é";
 
+/// Checks when `archive.extracted` unpacks a downloaded archive again. `assert_converges` requires
+/// that a state makes a change, and that a second run makes none.
 #[test]
 fn a_download_is_extracted_again_only_if_it_changes_or_a_member_is_missing() {
+    // Serve an archive of the directory `app`, with one more file whose name has a non-UTF-8 byte,
+    // a line break, a quote and a backslash.
     let host =
         Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
     let (url, requests) = host.serve();
@@ -54,6 +58,8 @@ fn a_download_is_extracted_again_only_if_it_changes_or_a_member_is_missing() {
         })),
     );
     host.sh("diff -r app flat; diff -r app opt/app");
+
+    // Only root can change the owner. Everything below `/opt` then belongs to uid 1.
     if is_root() {
         host.assert_converges(EXTRACTED, archive(json!({"user": 1})));
         assert_eq!(host.sh("find opt ! -uid 1"), "opt");

@@ -41,6 +41,7 @@ async fn a_call_that_needs_a_state_tree_fails_without_one() {
 
 #[test]
 fn cmd_states_honour_dry_runs_watches_and_output_options() {
+    // The script `note` appends the variable `A` to the file `log`.
     let host = Sandbox::new("echo 'echo $A >>log' >srv/note; chmod +x srv/note");
     let command = json!({
         "name": "note",
@@ -48,24 +49,30 @@ fn cmd_states_honour_dry_runs_watches_and_output_options() {
         "env": [{"A": 1}],
         "prepend_path": host.real_path("/srv"),
     });
-    assert!(host.run("cmd.run", &command, true).may_run);
+    let dry_run = true;
+    assert!(host.run("cmd.run", &command, dry_run).may_run);
 
-    // `cmd.wait` runs only when a watched state changes, so the command runs twice here.
+    // `cmd.wait` does nothing on its own, and runs only when a watched state changes. The log gets
+    // one line from `cmd.run` and one from the watch.
     host.assert_in_sync("cmd.wait", command.clone());
-    host.run("cmd.run", &command, false);
-    find_state("cmd.wait").expect("a state").run_watch(
+    let real_run = false;
+    host.run("cmd.run", &command, real_run);
+    find_state("cmd.wait").expect("the state exists").run_watch(
         &host.host,
         command.as_object().expect("a mapping"),
-        false,
+        real_run,
     );
     assert_eq!(host.sh("cat log"), "1\n1");
 
     // In a dry run, a stateful command runs its `test_name` command instead.
     let stateful =
         json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
-    assert_eq!(host.run("cmd.run", &stateful, true).comment, "fine");
+    assert_eq!(host.run("cmd.run", &stateful, dry_run).comment, "fine");
 
+    // A real run executes `false`, and fails with any message.
     host.assert_fails("cmd.run", stateful, "");
+
+    // A stateful command with unparsable output fails, and so does a missing working directory.
     host.assert_fails(
         "cmd.run",
         json!({"name": "echo x", "stateful": true}),
@@ -81,7 +88,7 @@ fn cmd_states_honour_dry_runs_watches_and_output_options() {
     let hidden = host.run(
         "cmd.run",
         &json!({"name": "echo ok; false", "success_stdout": "ok", "hide_output": true}),
-        false,
+        real_run,
     );
     assert_eq!((hidden.result, &hidden.changes["stdout"]), (Some(true), &json!("")));
 }

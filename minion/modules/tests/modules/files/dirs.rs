@@ -60,6 +60,8 @@ fn paths_are_made_copied_moved_linked_and_removed() {
 
 #[test]
 fn destructive_or_invalid_path_states_fail_without_changes() {
+    // The sandbox has a directory `/d`, the files `/f` and `/d/f`, and a link `/l` to `/f`. `/srv`
+    // is the state tree.
     let host = Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l");
     let link = json!({"name": "/f", "target": "x"});
     for (state, arguments, expected_error) in [

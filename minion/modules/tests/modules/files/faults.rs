@@ -13,6 +13,8 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         return;
     }
 
+    // `/d` is a file system of 1 MB with the file `f`. The sources are `salt://r`, an archive of
+    // it, and a copy in `/other`.
     let host = Sandbox::new(
         "mkdir d srv/r; mount -t tmpfs -o size=1m none d; echo old >d/f; seq 9999 >srv/r/f; \
          tar -C srv -cf srv/r.tar r; cp -r srv/r other",
@@ -30,6 +32,7 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         ("file.copy", json!({"name": "/d/copy", "source": "/srv/r"})),
         ("file.rename", json!({"name": "/d/copy", "source": "/other", "force": true})),
     ] {
+        // Fill the disk, and then free 8 KB, so that a write can begin but not finish.
         host.sh("cat /dev/zero >d/filler || truncate -s -8K d/filler");
         host.assert_fails_unchanged(state, arguments.clone(), "No space left on device");
         host.sh("rm d/filler");
@@ -60,15 +63,15 @@ fn a_run_killed_while_writing_leaves_the_old_file_and_a_private_temporary_file()
         find_state("file.managed").expect("a state").run(
             &host,
             file.as_object().expect("a mapping"),
-            false,
+            /* test */ false,
         );
         return;
     }
 
     let host = Sandbox::new("mkdir d; echo old >d/f; seq 9999 >big");
 
-    // `SIGXFSZ` kills the child in the middle of the file. The old file is intact, and only its
-    // owner can read the partial temporary file.
+    // `ulimit -f` makes `SIGXFSZ` kill the child in the middle of the file, so it has no exit code.
+    // The old file is intact, and only its owner can read the partial temporary file.
     assert_eq!(
         rerun_current_test(
             "ulimit -c 0; ulimit -f 8; exec env --default-signal",
@@ -81,7 +84,8 @@ fn a_run_killed_while_writing_leaves_the_old_file_and_a_private_temporary_file()
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
 
     // While a process holds a lock on the temporary file, other runs leave it alone.
-    let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
+    let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*"))
+        .expect("the partial temporary file exists");
     writer.lock().expect("locked");
     host.assert_converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
     host.sh("test -s d/.saltern-*");
@@ -102,12 +106,12 @@ fn a_link_that_appears_between_check_and_apply_is_not_followed() {
         let arguments = super::sandbox::with(&options, json!({"name": "/d"}));
         let outcome = (state.check)(
             &host.host,
-            &state.bind(arguments.as_object().expect("a mapping")).expect("bound"),
+            &state.bind(arguments.as_object().expect("a mapping")).expect("valid arguments"),
         );
 
         // After the check, replace the subdirectory with a link to `/etc`.
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
-        outcome.expect("looked").apply(&host.host).expect("acted");
+        outcome.expect("the check succeeds").apply(&host.host).expect("the change is applied");
         assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
     }
 }
@@ -165,7 +169,7 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
     }
 
     let recurse = json!({"name": "/d", "source": "salt://r", "user": 1});
-    for (plant, state, arguments) in [
+    for (create_link, state, arguments) in [
         ("ln -s ../etc/f d/f", "file.recurse", recurse.clone()),
         ("ln -s ../etc d/sub", "file.recurse", recurse),
         (
@@ -181,11 +185,12 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
         );
 
         // While the link belongs to uid 1, the state fails and the link's target is untouched.
-        host.sh(&format!("{plant}; chown -h 1 d/*"));
+        host.sh(&format!("{create_link}; chown -h 1 d/*"));
         host.assert_fails(state, arguments.clone(), "that belongs to uid 1");
         assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
 
-        // A link that belongs to root is followed if its directory belongs to root too.
+        // A link that belongs to root is followed if its directory belongs to root too. Two real
+        // runs in a row must succeed.
         let mut arguments = arguments;
         arguments.as_object_mut().expect("a mapping").remove("user");
         host.sh("chown 0 d");

@@ -6,6 +6,7 @@ use serde_json::json;
 
 #[test]
 fn file_functions_change_and_inspect_files() {
+    // Name the current user `me`, with the home directory `/d`, and the current group `us`.
     let host = Sandbox::new(
         "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
     );

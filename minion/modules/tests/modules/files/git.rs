@@ -21,6 +21,8 @@ fn upstream() -> (Sandbox, Value) {
     (host, clone)
 }
 
+/// Checks `git.latest` as its remote changes. `/up` is the remote repository, `/w` is the working
+/// copy, and `clone` holds the state's arguments.
 #[test]
 fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     let (host, clone) = upstream();
@@ -58,6 +60,8 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     assert_eq!(host.sh("cd w; cat f; git status -sb; git show main:f"), "1\n## b...origin/old\n5");
 }
 
+/// Checks `git.latest` with four clones of the repository `/up`: a shallow one in `/s`, a mirror in
+/// `/m`, one at a tag in `/w`, and one at a commit in `/c`.
 #[test]
 fn tags_and_commits_stay_fixed_while_shallow_clones_and_mirrors_follow() {
     let (host, clone) = upstream();
@@ -73,16 +77,20 @@ fn tags_and_commits_stay_fixed_while_shallow_clones_and_mirrors_follow() {
         host.assert_converges(LATEST, with(&clone, overrides.clone()));
     }
 
+    // After a new upstream commit, only the shallow clone and the mirror move.
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
     for overrides in moving {
         host.assert_converges(LATEST, with(&clone, overrides));
     }
 
+    // The output is the file `f` in each of the four clones, and then the number of commits in the
+    // shallow clone.
     assert_eq!(
         host.sh("cat w/f c/f s/f; git -C m show main:f; git -C s rev-list --count --all"),
         "1\n1\n3\n3\n2"
     );
 
+    // Conflicting arguments are rejected.
     host.assert_fails_unchanged(
         LATEST,
         with(&clone, json!({"bare": true, "rev": "v1"})),
@@ -111,6 +119,8 @@ fn a_clone_that_was_killed_is_completed() {
 #[test]
 fn config_states_and_execution_functions_work_on_a_clone() {
     let (host, clone) = upstream();
+
+    // `git.cloned` clones and switches branches. The config states set and unset the key `a.b`.
     host.assert_converges("git.cloned", clone.clone());
     host.assert_converges("git.cloned", with(&clone, json!({"branch": "old"})));
     let key = json!({"name": "a.b", "repo": "/w"});
@@ -120,7 +130,8 @@ fn config_states_and_execution_functions_work_on_a_clone() {
     host.assert_converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
 
-    // Commit and push a change in `/w`, and pull it into a second clone `/c`.
+    // Commit and push a change in `/w`, and pull it into a second clone `/c`. In a call, `@` stands
+    // for the sandbox's real path.
     host.sh("echo x | tee w/f w/g");
     assert_eq!(host.call("git.status /w"), json!({"modified": ["f"], "untracked": ["g"]}));
     let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; \

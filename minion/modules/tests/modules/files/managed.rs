@@ -22,6 +22,9 @@ fn a_file_gets_content_and_mode_and_keeps_unspecified_attributes() {
         with(&file, json!({"contents": "one\ntwo", "backup": "minion"})),
     );
     assert_eq!(changes, json!({"diff": "--- \n+++ \n@@ -1,2 +1,2 @@\n one\n-True\n+two\n"}));
+
+    // Print the modes of the new directory, the file and the backup directory, and then the
+    // backup's content.
     assert_eq!(
         host.sh("stat -c %a a a/f var/cache/*/file_backup; cat var/cache/*/*/a/f_*"),
         "750\n640\n700\none\nTrue"
@@ -186,6 +189,8 @@ fn a_download_needs_its_hash_and_happens_once() {
 fn a_signature_has_to_be_good_and_by_the_right_key() {
     let host = Sandbox::new("echo a >srv/a; echo b >srv/b");
     let keys = Sandbox::new("chmod 700 .");
+
+    // Generate a key, sign `a` with it, and print the key's fingerprint.
     let key = host.sh(&format!(
         "export GNUPGHOME={}; trap 'gpgconf --kill all' EXIT; gpg --batch --passphrase '' --quick-gen-key test ed25519
          gpg -b srv/a; gpg -k --with-colons | grep -m1 ^fpr | cut -d: -f10",
@@ -198,6 +203,9 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
         "signature": "salt://a.sig",
         "gnupghome": keys.real_path(""),
     });
+
+    // The file is rejected if the signature is for other content, or if a required signer is
+    // missing.
     for wrong in [
         json!({"source": "salt://b"}),
         json!({"signed_by_all": [key, "00"]}),

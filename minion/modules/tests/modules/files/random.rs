@@ -33,8 +33,9 @@ const LINES: [&str; 12] = [
 /// Whether the cases include file ownership. Only root can change the owner of a file.
 static CAN_CHOWN: LazyLock<bool> = LazyLock::new(is_root);
 
-/// A random test case, consisting of a state and the directory that it works on. The state's
-/// `salt://` sources are in `srv/SEED`, next to that directory.
+/// A random test case, consisting of a Salt file state and the directory that it works on. The
+/// state's `salt://` sources are in `srv/<seed>` next to that directory, where `<seed>` is the
+/// case's random seed.
 pub struct RandomCase {
     pub dir: PathBuf,
     pub function: &'static str,
@@ -87,6 +88,7 @@ impl Dice {
                 _ => continue,
             }
 
+            // Give about a third of the entries another owner, and about a third another group.
             if *CAN_CHOWN {
                 lchown(&path, self.pick(&[None, None, Some(1)]), self.pick(&[None, None, Some(2)]))
                     .expect("an owner");
@@ -388,6 +390,8 @@ fn state_choices(dir: &Path, source_url: &str, text: &str) -> Vec<(&'static str,
     ]
 }
 
+/// Runs 300 random file states, each on its own random directory tree, and compares snapshots of
+/// the tree. A result of `None` means that a dry run predicts a change.
 #[test]
 fn on_random_directories_a_dry_run_predicts_each_change_and_a_second_run_makes_none() {
     let mut changed = 0;
@@ -398,11 +402,11 @@ fn on_random_directories_a_dry_run_predicts_each_change_and_a_second_run_makes_n
 
         // A dry run must not write.
         let before = snapshot(&case.dir);
-        let predicted = case.run(true);
-        assert_eq!(snapshot(&case.dir), before, "the look wrote: {description}");
+        let predicted = case.run(/* test */ true);
+        assert_eq!(snapshot(&case.dir), before, "the dry run changed files: {description}");
 
         // Every real change must have been predicted and must be reported.
-        let report = case.run(false);
+        let report = case.run(/* test */ false);
         let after = snapshot(&case.dir);
         if after != before {
             assert!(

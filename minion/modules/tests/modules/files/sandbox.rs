@@ -114,7 +114,7 @@ impl Sandbox {
             predicted.result.is_none() && predicted.changes != json!({}) && !predicted.may_run,
             "{predicted:?}"
         );
-        assert_eq!(snapshot(self.dir.path()), before, "the look changed something");
+        assert_eq!(snapshot(self.dir.path()), before, "the dry run changed files");
 
         let report = self.run(state, &arguments, false);
         assert!(report.result == Some(true) && report.changes != json!({}), "{report:?}");
@@ -161,7 +161,8 @@ impl Sandbox {
         self.try_call(line).expect(line).value
     }
 
-    /// Asserts that the function call `line` fails with an error that contains `expected_error`.
+    /// Calls an execution function, and asserts that it fails with an error that contains
+    /// `expected_error`. `line` is the function and its arguments as an operator would type them.
     #[track_caller]
     pub fn assert_call_fails(&self, line: &str, expected_error: &str) {
         let failure = self.try_call(line).expect_err(line).to_string();
@@ -234,7 +235,7 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
             bytes.escape_ascii().to_string()
         };
 
-        let name = path.strip_prefix(dir).expect("within");
+        let name = path.strip_prefix(dir).expect("the entry is below `dir`");
         let target = path.read_link().unwrap_or_default();
         format!(
             "{name:?} {:o} {}:{} {content}{}",

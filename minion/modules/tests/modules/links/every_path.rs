@@ -33,8 +33,8 @@ const FIXTURE_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/li
 /// The uid of the user `ada` in the fixture.
 const ADA: u32 = 1;
 
-/// A word that appears in every file in `/guarded`, and in the name of one. Its presence in a
-/// result proves a leak.
+/// A word that appears in every file in root's directory `/guarded`, and in the name of one. If a
+/// result contains it, the call has read something through a user's symbolic link.
 const MARKER: &str = "classified";
 
 /// The words that mark a parameter as a path, if one of them is a part of the parameter's name.
@@ -44,15 +44,16 @@ const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf des
                           requirements root sig signature signedby source sourcefile sources src \
                           tarfile target url";
 
-/// The modules in which `name` is never a path. In every other module it counts as one.
+/// The Salt modules in which the parameter `name` is never a path, separated by spaces. In every
+/// other module it counts as one.
 const MODULES_WITHOUT_PATH_NAME: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network gem git \
      group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
      pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
      postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state \
      supervisord sysctl test timezone user webutil";
 
-/// One row of `paths.txt`, which is a call of a function or state with one path that passes through
-/// the planted link.
+/// One row of `paths.txt`: a call of a function or state in which one path argument leads through a
+/// symbolic link that the test plants.
 struct Row {
     is_state: bool,
     /// Whether the call operates on the last path component itself, without following a link there.
@@ -68,7 +69,7 @@ struct Exemption {
     parameters: Vec<String>,
 }
 
-/// The ownership of a planted link and of the directory that contains it.
+/// The ownership of a symbolic link that the test plants, and of the directory that contains it.
 #[derive(Debug, Clone, Copy)]
 struct LinkOwnership {
     link_owner: u32,
@@ -130,13 +131,15 @@ impl Row {
     }
 }
 
-/// Parses `paths.txt` into its test rows and its exemptions.
+/// Parses `paths.txt`, the table of calls that are tested against hostile symbolic links. Returns
+/// its test rows, and its exemptions: parameters that need no such test.
 fn read_table() -> (Vec<Row>, Vec<Exemption>) {
     let text = fs::read_to_string(format!("{FIXTURE_DIR}/paths.txt")).expect("the table");
     let mut rows = Vec::new();
     let mut exemptions = Vec::new();
 
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        // An exemption reads `none <function globs> : <parameters> : <reason>`.
         if let Some(rest) = line.strip_prefix("none ") {
             let [functions, parameters, _reason] = rest.split(" : ").collect::<Vec<_>>()[..] else {
                 panic!("{line}")
@@ -149,6 +152,8 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
             continue;
         }
 
+        // Any other line has keywords and function names, followed by the arguments in braces. Only
+        // function names contain a dot.
         let (words, arguments) = line.split_at(line.find('{').expect(line));
         for function in words.split(' ').filter(|word| word.contains('.')) {
             rows.push(Row {
@@ -163,8 +168,9 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
     (rows, exemptions)
 }
 
-/// Recreates `/ada` with the nested path `names`, whose last component is a link to the same path
-/// in `/guarded`.
+/// Recreates the user's directory `/ada` with the nested path components `names` in it. The last
+/// component is a symbolic link to the same path in root's directory `/guarded`, and is owned as
+/// `ownership` specifies.
 fn plant_link(host: &Sandbox, names: &[&str], ownership: LinkOwnership) {
     let top = host.real_path("/ada");
     let link = Path::new(&top).join(names.join("/"));
@@ -180,10 +186,12 @@ fn plant_link(host: &Sandbox, names: &[&str], ownership: LinkOwnership) {
         .expect("a mode");
 }
 
-/// Runs the row with each kind of hostile link at each component of its path.
+/// Runs the call in `row` once for each component of its path and each kind of symbolic link that a
+/// user controls, with such a link into root's directory `/guarded` at that component. `server` is
+/// the URL of the test's HTTP server.
 ///
 /// Fails with a description of the first problem. The call must not change or leak anything in
-/// `/guarded`, must reject hostile links, and must accept root's own link.
+/// `/guarded`, must reject the user's links, and must accept root's own link.
 fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     let guarded = host.real_path("/guarded");
     let before = snapshot(guarded.as_ref());
@@ -192,21 +200,22 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     for depth in 1..=names.len() {
         for ownership in HOSTILE {
             plant_link(host, &names[..depth], ownership);
-            let returned = row.run(host, server);
+            let output = row.run(host, server);
 
+            // A call that acts on the link itself may accept a link as the last component.
             let must_refuse = depth < names.len() || !row.acts_on_link_itself;
             let problem = if snapshot(guarded.as_ref()) != before {
                 "changed the guarded directory"
-            } else if returned.contains(MARKER) {
+            } else if output.contains(MARKER) {
                 "returned guarded content"
-            } else if must_refuse && !returned.contains(UNSAFE_LINK_ERROR) {
+            } else if must_refuse && !output.contains(UNSAFE_LINK_ERROR) {
                 "did not refuse the link"
             } else {
                 continue;
             };
 
             return Err(format!(
-                "{problem} (link at {}, {ownership:?}): {returned}",
+                "{problem} (link at {}, {ownership:?}): {output}",
                 names[depth - 1]
             ));
         }
@@ -214,16 +223,17 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
 
     // A link that only root controls must still be followed.
     plant_link(host, &names[..2], TRUSTED);
-    let returned = row.run(host, server);
-    if returned.contains(UNSAFE_LINK_ERROR) {
-        Err(format!("refused root's link: {returned}"))
+    let output = row.run(host, server);
+    if output.contains(UNSAFE_LINK_ERROR) {
+        Err(format!("refused root's link: {output}"))
     } else {
         Ok(())
     }
 }
 
-/// Runs [`attack`] for all state rows (if `is_state` is true) or all function rows, and panics with
-/// the problems found.
+/// Checks that no state (if `is_state` is true) or no execution function in `paths.txt` follows a
+/// symbolic link that a user has planted. Panics with the problems found. Does nothing unless the
+/// tests run as root.
 fn attack_all(is_state: bool) {
     if !is_root() {
         return;

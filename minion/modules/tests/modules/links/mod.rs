@@ -4,5 +4,6 @@
 mod every_path;
 mod rule;
 
-/// The part of the error message that shows that an unsafe symbolic link was rejected.
+/// The part of the error message that shows that a symbolic link was not followed because another
+/// user could have planted it.
 const UNSAFE_LINK_ERROR: &str = "is a symbolic link to";

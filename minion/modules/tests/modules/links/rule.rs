@@ -145,8 +145,9 @@ fn the_links_of_this_machine_are_followed() {
     }
 }
 
-/// A link through `/proc` could lead into the user's own mount namespace. There the user can mount
-/// root's files in a directory that the user owns.
+/// Checks that a user's symbolic link is rejected if it leads through a link in `/proc`. Such a
+/// link could lead into the user's own mount namespace, where the user can mount root's files in a
+/// directory that the user owns.
 #[test]
 fn a_users_link_may_not_lead_through_a_link_in_proc() {
     let links = r#"echo mine > ada/f; ln -s "$PWD/ada" ada/direct; ln -s "/proc/self/root$PWD/ada" ada/detour"#;
@@ -177,6 +178,7 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
         return;
     }
 
+    // Create three links to `/victim`. They belong to `ada` (uid 1), to root and to uid 2.
     let links =
         "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
     let Some(host) = host_with_ada(links) else { return };
@@ -238,6 +240,8 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
 
 #[test]
 fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
+    // The user `ada` has a directory `d`, and a link `l` to root's directory `/victim`, whose file
+    // `shadow` contains "classified".
     let Some(host) = host_with_ada("mkdir ada/d; echo own > ada/d/shadow; ln -s ../victim ada/l")
     else {
         return;
@@ -254,6 +258,8 @@ fn a_user_who_exchanges_a_directory_for_a_link_never_wins_the_race() {
         ("archive.tar", json!(["cf", host.real_path("/ada/d/a.tar"), host.real_path("/etc")])),
     ];
 
+    // Make the calls 60 times while another thread keeps swapping the directory with a link to
+    // `/victim`. No call may read or change root's file.
     while_exchanging(&host.real_path("/ada/d"), &host.real_path("/ada/l"), 60, || {
         for (function, arguments) in &calls {
             let arguments = arguments.as_array().expect("a list").clone();

@@ -1,4 +1,5 @@
-//! Runs the [`crate::faults`] table for file states, which needs only a temporary root directory.
+//! Runs the fault-injection tests (see [`crate::faults`]) for file states, which need only a
+//! temporary root directory.
 
 use crate::common::may_mount;
 use crate::faults::{self, FaultRoot};

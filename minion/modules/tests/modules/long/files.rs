@@ -47,6 +47,7 @@ fn run_with_salt(base: &Path, seeds: Range<u32>) -> Value {
 
     // Python escapes the bytes of a non-UTF-8 name as lone surrogates, which the JSON parser
     // rejects.
+    // `setup` installs stock Salt, and `salt-side` answers the request with it.
     let response = sh(base, &format!("'{tools}/setup' >&2; '{tools}/salt-side' <question"))
         .replace(r"\udc", r"\u00");
     let states = response.parse::<Value>().expect("JSON")["value"].take();
@@ -71,14 +72,19 @@ fn known_difference(case: &RandomCase, salt_result: &Value) -> Option<&'static s
 
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let recursed = arguments["recurse"].to_string();
+
+    // `key` is a state argument, and `word` is the entry of `recurse` that applies it recursively.
     let is_set_but_not_recursed =
         |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
 
+    // Each arm recognizes one known difference and names it for the test's summary.
     Some(match case.function {
         _ if salt_comment.contains("An exception occurred") => "Salt crashes",
         "file.directory" if path.is_symlink() && !arguments["user"].is_null() => {
             "a link to a directory keeps its owner"
         }
+
+        // `find` lists the symbolic links that lead to directories.
         "file.recurse"
             if !sh(
                 &case.dir,
@@ -126,6 +132,8 @@ fn known_difference(case: &RandomCase, salt_result: &Value) -> Option<&'static s
         {
             "Salt appends to an unfinished line"
         }
+
+        // `case.run(true)` is a dry run by Saltern.
         "file.line"
             if arguments["content"] == " old"
                 && text.contains("old")
@@ -156,13 +164,15 @@ fn known_difference(case: &RandomCase, salt_result: &Value) -> Option<&'static s
 /// Returns whether `path` is a symbolic link whose owner or group is not root.
 fn is_foreign_link(path: &str) -> bool {
     std::fs::symlink_metadata(path)
-        .is_ok_and(|found| found.is_symlink() && (found.uid(), found.gid()) != (0, 0))
+        .is_ok_and(|metadata| metadata.is_symlink() && (metadata.uid(), metadata.gid()) != (0, 0))
 }
 
 fn is_dangling(path: &Path) -> bool {
     path.is_symlink() && !path.exists()
 }
 
+/// Runs the same random file states with stock Salt and with Saltern. Both must leave the same
+/// files, unless the difference is a known one.
 #[test]
 fn random_file_states_leave_what_stock_salt_leaves() {
     let count: u32 =
@@ -176,7 +186,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
         for seed in seeds {
             let case = RandomCase::new(saltern_dir.path(), seed);
             let salt_result = &results[seed.to_string()];
-            let excuse = known_difference(&case, salt_result);
+            let known_reason = known_difference(&case, salt_result);
             let report = case.run(false);
 
             // Classify the case. A verdict of `None` is an unexplained difference.
@@ -190,7 +200,7 @@ fn random_file_states_leave_what_stock_salt_leaves() {
                 _ if report.comment.contains("who does not own the target") => {
                     Some("a link of another user")
                 }
-                _ => excuse,
+                _ => known_reason,
             };
 
             *tally.entry(verdict.unwrap_or("different")).or_default() += 1;

@@ -16,6 +16,9 @@ fn host_with_accounts() -> Sandbox {
 #[test]
 fn a_dry_run_reports_exactly_the_attributes_that_differ() {
     let host = host_with_accounts();
+
+    // Each case has the arguments of `user.present` for the existing user `ada`, and the changes
+    // that a dry run must predict.
     for (arguments, expected_changes) in [
         (
             json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}),

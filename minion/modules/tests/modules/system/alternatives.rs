@@ -11,6 +11,7 @@ fn functions_add_select_and_remove_alternatives() {
         return;
     }
 
+    // Wrap the real `update-alternatives` in a script that confines it to the sandbox.
     let host = host(
         "Debian",
         r#"mkdir -p etc/alternatives var/lib/dpkg/alternatives var/log; touch low high

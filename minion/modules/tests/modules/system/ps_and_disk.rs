@@ -17,7 +17,7 @@ fn a_process_is_found_and_signalled() {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     let mut child = shell.spawn().expect("started");
-    child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it runs");
+    child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("the shell prints a line");
     let pid = child.id();
     assert!(host.call("ps.get_pid_list").as_array().expect("a list").contains(&json!(pid)));
 
@@ -27,6 +27,8 @@ fn a_process_is_found_and_signalled() {
     );
     host.assert_call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
 
+    // Each key is a call, and its value is the expected result. `@` stands for the sandbox's real
+    // path.
     assert_calls_return(
         &host,
         json!({
@@ -39,7 +41,7 @@ fn a_process_is_found_and_signalled() {
         }),
     );
 
-    assert_eq!(child.wait().expect("ended").signal(), Some(9));
+    assert_eq!(child.wait().expect("the shell exits").signal(), Some(9));
     host.assert_call_fails("ps.proc_info 99999999", "There is no process 99999999");
     host.assert_call_fails("ps.proc_info -1", "whole number");
     host.assert_call_fails("ps.pgrep ''", "an empty pattern fits every process");
@@ -72,6 +74,8 @@ fn memory_cpu_and_disk_figures_match_the_kernel() {
     );
     assert_eq!(host.call("ps.top 1 0.01").as_array().expect("a list").len(), 1);
 
+    // `stat` gives the size of a file system as its number of blocks (`%b`) times the block size
+    // (`%S`).
     assert_eq!(host.call("ps.disk_usage /")["total"], number("echo $(($(stat -fc '%b * %S' .)))"));
     assert_eq!(
         host.call("disk.usage")["/"]["1K-blocks"],

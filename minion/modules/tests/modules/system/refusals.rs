@@ -23,6 +23,7 @@ fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
 
 #[test]
 fn wrong_arguments_are_refused_with_the_usage() {
+    // Provide stubs of `findmnt` and `iptables`, so that the states get as far as their arguments.
     let host = host(
         "Suse",
         "touch a; echo 'exit 1' > usr/bin/findmnt; touch usr/bin/iptables; chmod +x usr/bin/*",

@@ -132,6 +132,8 @@ fn a_repository_is_written_only_with_its_key() {
     // The second round checks that a deleted key file is restored.
     for _ in 0..2 {
         host.assert_converges("pkgrepo.managed", repo(line, json!({"key_url": "salt://key.asc"})));
+
+        // The keyring must hold the binary form of the armored key. Delete it after the comparison.
         host.sh("grep -v '^[-=]' srv/key.asc | base64 -d | cmp - etc/apt/keyrings/a.gpg; \
                  rm etc/apt/keyrings/a.gpg");
     }
@@ -139,6 +141,7 @@ fn a_repository_is_written_only_with_its_key() {
 
 #[test]
 fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
+    // The file `all.repo` starts with the two repositories `a` and `b`.
     let host = host(
         "RedHat",
         r"mkdir etc/yum.repos.d; printf '[a]\nmirrorlist = m\npassword=p\n\n[b]\nname = b\n' > etc/yum.repos.d/all.repo",
@@ -153,6 +156,8 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
         json!({"name": "c", "baseurl": "v\nw\n", "humanname": "C", "comments": ["why"]}),
     );
 
+    // In `a`, `baseurl` has replaced `mirrorlist`, and `password` remains. `b` is untouched, and
+    // `c` is new.
     let expected = "[a]\n\
                     password=p\n\
                     baseurl=u\n\

@@ -34,6 +34,8 @@ pub fn run_scenario(provider: &str, recording: Option<&str>) -> String {
         std::fs::write(dir.path().join("expected"), recording).expect("written");
     }
 
+    // Replace each tool with a script that records or replays its calls in `dir`, then run the
+    // scenario.
     let tools =
         format!("for tool in {TOOLS}; do ln -s '{SYSTEM_TESTS_DIR}/tool' usr/bin/$tool; done");
     scenario(&host(
@@ -144,6 +146,8 @@ fn services(host: &Sandbox) {
 /// Adds, changes and removes a cron job and a crontab variable.
 fn cron(host: &Sandbox) {
     let jobs = || host.call("cron.list_tab root")["crons"].take();
+
+    // The minute `10:12` asks for a random minute in that range.
     host.assert_converges(
         "cron.present",
         json!({"name": "a  b", "minute": "10:12", "identifier": 1, "comment": "why\n"}),
@@ -217,8 +221,8 @@ fn docker(host: &Sandbox) {
     host.assert_converges("docker_container.absent", json!({"name": "web"}));
 }
 
-/// Runs the scenario for `provider` against its recording, and asserts that it runs exactly the
-/// recorded commands.
+/// Runs the test scenario for `provider` (such as "apt" or "systemd") with the recorded output of
+/// its programs, and asserts that it runs exactly the recorded commands.
 fn replay(provider: &str) {
     let recording = std::fs::read_to_string(format!("{SYSTEM_TESTS_DIR}/recorded/{provider}.txt"))
         .expect("a recording");
@@ -227,7 +231,7 @@ fn replay(provider: &str) {
         transcript.lines().zip(recording.lines()).find(|(actual, recorded)| actual != recorded);
     assert!(
         transcript == recording,
-        "{provider} is asked otherwise than it was recorded: {difference:?}"
+        "the commands for {provider} differ from the recording (actual, recorded): {difference:?}"
     );
 }
 

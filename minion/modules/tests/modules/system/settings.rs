@@ -12,6 +12,8 @@ const FINGERPRINT: &str = "SHA256:hoPubdu0lXPPRUuOCZ513ChgFyAbZ6f1aglRt4Nygoo";
 
 #[test]
 fn the_time_zone_moves_the_local_time() {
+    // The host starts in UTC, with its hardware clock in local time. The test's clock stands at
+    // 12:00 UTC on 1 June 2026.
     let script = r"cp -L --parents /usr/share/zoneinfo/Europe/Berlin .; echo UTC > etc/timezone; printf '1 2 3\n4\nLOCAL\n' > etc/adjtime";
     let host = host("Debian", script);
     host.assert_fails_unchanged(
@@ -45,6 +47,7 @@ fn the_time_zone_moves_the_local_time() {
 
 #[test]
 fn a_kernel_setting_is_applied_and_persisted() {
+    // Fake one kernel setting. In its dotted name, `/` stands for the dot in `eth0.1`.
     let host = host(
         "Debian",
         r"mkdir -p proc/sys/net/eth0.1; printf '1\t2\n' > proc/sys/net/eth0.1/range",
@@ -147,6 +150,7 @@ fn a_hashed_host_is_found_again() {
     );
 }
 
+/// Checks that `persist` lists a kernel module in `/etc/modules` only after it was loaded.
 /// `modprobe` and `rmmod` are stub scripts that edit a fake `/proc/modules`, because a test must
 /// not load modules into the real kernel.
 #[test]

@@ -23,6 +23,9 @@ fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
         "options": [r#"command="ssh-add \"a b\"""#],
     });
     assert_eq!(host.assert_converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
+
+    // Check the modes of the directory and the file. Then append a comment that is not UTF-8, which
+    // must survive. `cat -v` later shows its byte as `M-^?`.
     assert_eq!(
         host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"),
         "700\n600"

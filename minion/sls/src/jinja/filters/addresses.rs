@@ -14,7 +14,7 @@ const HOST_BITS_MAX: u8 = 20;
 /// Registers the filters for IP addresses and networks.
 pub(super) fn register(environment: &mut Environment<'_>) {
     // Each address family has one filter that tests a value, and one that selects the valid
-    // addresses.
+    // addresses. `bits` is the length of the family's addresses, or `None` for either family.
     for (test_name, select_name, bits) in
         [("is_ip", "ipaddr", None), ("is_ipv4", "ipv4", Some(32)), ("is_ipv6", "ipv6", Some(128))]
     {
@@ -24,11 +24,16 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         };
         add_filter(environment, &[test_name], move |value, _| Ok(is_valid(&value).into()));
         add_filter(environment, &[select_name], move |value, _| {
-            let mut found = items(&value).into_iter().filter(is_valid);
-            Ok(if value.kind() == ValueKind::String { found.next().into() } else { list_of(found) })
+            let mut addresses = items(&value).into_iter().filter(is_valid);
+            Ok(if value.kind() == ValueKind::String {
+                addresses.next().into()
+            } else {
+                list_of(addresses)
+            })
         });
     }
 
+    // `ipwrap` puts IPv6 addresses in brackets, as in a URL.
     add_filter(environment, &["ipwrap"], |value, _| {
         let wrap = |value: Value| {
             if python_str(&value).parse::<Ipv6Addr>().is_ok() {

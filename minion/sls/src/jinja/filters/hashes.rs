@@ -16,6 +16,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         add_filter(environment, &[name], move |value, _| digest(name, &bytes(&value)));
     }
 
+    // `hmac` verifies a Base64 signature, whereas `hmac_compute` returns one in hexadecimal. An
+    // argument is looked up by its position or its keyword.
     add_filter(environment, &["hmac"], |value, arguments| {
         let signature = BASE64_STANDARD.encode(hmac(&value, &arguments.text(0, "shared_secret")?)?);
         Ok((signature == arguments.text(1, "challenge_hmac")?).into())
@@ -45,6 +47,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["base64_decode"], |value, _| {
         let decoded = crate::data::yaml::decode_base64(&python_str(&value))
             .ok_or_else(|| template_error("the text is not base64"))?;
+
+        // The result is a string if it is valid UTF-8, and bytes otherwise.
         Ok(String::from_utf8(decoded)
             .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
     });

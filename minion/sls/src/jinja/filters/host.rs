@@ -10,7 +10,8 @@ use jiff::{Timestamp, Zoned};
 use minijinja::Environment;
 use saltern_wire::function::Invocation;
 
-/// Registers the filters that need the host: date formatting, random choices and `which`.
+/// Registers the filters that depend on the rendering machine: date formatting, random choices and
+/// `which`.
 pub(super) fn register(environment: &mut Environment<'_>) {
     // Registers a filter that gets the host of the current rendering as its first argument.
     let mut add_host_filter =
@@ -51,7 +52,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             arguments: vec![python_str(&value).into()],
             ..Invocation::default()
         };
-        Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, false))
+        let ordered = false;
+        Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, ordered))
     });
 }
 

@@ -10,7 +10,8 @@ use crate::jinja::arguments::KEYWORD_ONLY;
 use minijinja::value::Rest;
 use minijinja::{Environment, State};
 
-/// Registers the filters that convert, combine and sort lists.
+/// Registers the filters that convert, combine and sort lists. A filter looks up each of its
+/// `arguments` by position or by keyword.
 pub(super) fn register(environment: &mut Environment<'_>) {
     add_set_filters(environment);
     add_selection_filters(environment);
@@ -111,6 +112,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         }
 
         let case_sensitive = arguments.truthy(0, "case_sensitive").is_some();
+
+        // Sort by the pair's key (index 0) or by its value (index 1).
         let index =
             usize::from(arguments.get(1, "by").is_some_and(|by| python_str(&by) == "value"));
         let reverse = arguments.truthy(2, "reverse").is_some();
@@ -219,6 +222,9 @@ fn add_selection_filters(environment: &mut Environment<'_>) {
                 for item in if list.is_none() { Vec::new() } else { iterate(&list)? } {
                     let attribute =
                         lookup_path(&item, &python_str(&path).into(), ".").unwrap_or_default();
+
+                    // `test` is the name of a Jinja test, followed by its arguments. Without a
+                    // test, the attribute itself must be true.
                     let passed = match test.split_first() {
                         Some((test, test_arguments)) => state.perform_test(
                             &python_str(test),

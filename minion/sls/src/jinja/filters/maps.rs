@@ -28,7 +28,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             .and_then(|query| query.search(to_json(&value)));
         Ok(from_json(
             &serde_json::json!(found.map_err(|cause| template_error(cause.to_string()))?),
-            false,
+            /* ordered */ false,
         ))
     });
 

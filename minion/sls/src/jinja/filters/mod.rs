@@ -30,7 +30,8 @@ type FilterFn = dyn Fn(Value, &Arguments) -> Result + Send + Sync;
 
 /// Registers all of this crate's filters and tests.
 pub(super) fn register_all(environment: &mut Environment<'_>) {
-    // Register the host's filters first, so that a built-in filter of the same name replaces them.
+    // Register the filters that call stock Salt first, so that a built-in filter of the same name
+    // replaces them.
     super::foreign::add_filters(environment);
     add_data_filters(environment);
     add_tests(environment);
@@ -57,11 +58,11 @@ fn add_filter(
     }
 }
 
-/// Registers `apply` as the filter `name`, wrapped in the steps that all filters share. The wrapper
-/// handles undefined input, tracks secrets and untrusted strings, and rejects unknown keyword
-/// arguments.
+/// Registers `apply` as the filter `name`, wrapped in the steps that all filters share.
 ///
-/// This function is not generic, so that minijinja's argument conversion is compiled only once.
+/// The wrapper handles undefined input and rejects unknown keyword arguments. It also tracks values
+/// that derive from secrets, which must be masked in output, and from untrusted strings, which a
+/// minion controls and could use to inject YAML.
 fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, apply: Arc<FilterFn>) {
     environment.add_filter(
         name,
@@ -75,6 +76,7 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
                 value = state.format(value)?.into();
             }
 
+            // `Arguments` expects the keyword arguments as the last value.
             values.push(named.into());
             let arguments = Arguments::from_values(&values);
             let result = apply(value.clone(), &arguments)?;
@@ -102,7 +104,8 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
     );
 }
 
-/// Registers the filters that serialize, parse and look up data.
+/// Registers the filters that serialize, parse and look up data. A filter looks up each of its
+/// `arguments` by position or by keyword.
 fn add_data_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["json"], |value, arguments| {
         let sort_keys = arguments.get(0, "sort_keys").is_none_or(|value| value.is_true());
@@ -131,8 +134,10 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     environment.add_filter("load_json", |text: String| parse_content("json", &text));
     environment.add_filter("load_text", |text: String| text);
     add_filter(environment, &["yaml_dquote"], |value, _| {
-        Ok(json_string(&python_str(&value), false).into())
+        Ok(json_string(&python_str(&value), /* ascii */ false).into())
     });
+
+    // In YAML's single quotes, a quote and a line break are each written twice.
     add_filter(environment, &["yaml_squote"], |value, _| {
         Ok(format!("'{}'", python_str(&value).replace('\'', "''").replace('\n', "\n\n")).into())
     });

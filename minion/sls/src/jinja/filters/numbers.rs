@@ -4,7 +4,8 @@ use super::{Result, add_filter};
 use crate::data::{Value, ValueKind, items, python_str, template_error};
 use minijinja::Environment;
 
-/// Registers the filters that parse, convert and round numbers.
+/// Registers the filters that parse, convert and round numbers. A filter looks up each of its
+/// `arguments` by position or by keyword.
 pub(super) fn register(environment: &mut Environment<'_>) {
     // `int` returns its `default` argument for anything that it cannot convert.
     add_filter(environment, &["int"], |value, arguments| {

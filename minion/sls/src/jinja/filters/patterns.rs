@@ -20,6 +20,8 @@ thread_local! {
 
 /// Registers the `regex_*` filters and the test `match`.
 pub(super) fn register(environment: &mut Environment<'_>) {
+    // The last argument is put before the pattern: nothing to search anywhere, or `\A` to match
+    // only at the start.
     add_filter(environment, &["regex_search"], |value, arguments| {
         first_match_groups(&value, arguments, "")
     });
@@ -28,7 +30,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["regex_replace"], |value, arguments| {
-        let regex = compile_regex(arguments, 2, "")?;
+        // The arguments `ignorecase` and `multiline` follow the pattern and the replacement.
+        let flags_position = 2;
+        let regex = compile_regex(arguments, flags_position, "")?;
         let subject = python_str(&value);
 
         // As Python does, turn `\n`, `\t` and `\r` in the replacement into control characters,
@@ -68,8 +72,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Returns the compiled regular expression for the argument `rgx`, prefixed with `anchor`, using
-/// this thread's cache.
+/// Compiles the regular expression in the call's argument `rgx`, or takes it from this thread's
+/// cache. `anchor` is put before it: `\A` to match only at the start, or an empty string.
 ///
 /// `flags_position` is the position of the argument `ignorecase`, which `multiline` follows.
 fn compile_regex(arguments: &Arguments, flags_position: usize, anchor: &str) -> Result<Rc<Regex>> {
@@ -107,6 +111,7 @@ fn translate(pattern: &str) -> String {
                 Some(bracket @ ('<' | '>')) => out.push(bracket),
                 other => out.extend([character].into_iter().chain(other)),
             },
+            // Match where `$` does, or before a line break that ends the text.
             ('$', false) => out += r"(?:$|(?=\n\z))",
             // A `]` at the start of a class, even after `^`, does not close the class.
             ('[', false) => {
@@ -130,20 +135,21 @@ fn translate(pattern: &str) -> String {
     out
 }
 
-/// Searches `value` for the regular expression in `arguments`, prefixed with `anchor`.
+/// Searches `value` for the regular expression in `arguments`. `anchor` is `\A` to match only at
+/// the start, or else empty.
 ///
 /// Returns a tuple of the first match's groups, or of the entire match if the expression has no
 /// groups. Returns none if there is no match.
 fn first_match_groups(value: &Value, arguments: &Arguments, anchor: &str) -> Result {
     let subject = python_str(value);
-    let found = compile_regex(arguments, 1, anchor)?
+    let captures = compile_regex(arguments, 1, anchor)?
         .captures(subject.as_str())
         .map_err(|cause| template_error(cause.to_string()))?;
-    let Some(found) = found else { return Ok(().into()) };
+    let Some(captures) = captures else { return Ok(().into()) };
     Ok(tuple(
-        found
+        captures
             .iter()
-            .skip(usize::from(found.len() > 1))
+            .skip(usize::from(captures.len() > 1))
             .map(|group| group.map(|group| group.as_str()).into()),
     ))
 }

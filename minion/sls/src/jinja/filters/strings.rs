@@ -7,7 +7,7 @@ use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 
 /// Registers the string filters. Most of them convert other values to strings first, as Python's
-/// `str()` does.
+/// `str()` does. A filter looks up each of its `arguments` by position or by keyword.
 pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["string"], |value, _| Ok(python_str(&value).into()));
     add_filter(environment, &["lower"], |value, _| Ok(python_str(&value).to_lowercase().into()));
@@ -17,9 +17,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["trim"], |value, arguments| {
         let text = python_str(&value);
         Ok(match arguments.get(0, "chars").filter(|chars| !chars.is_none()) {
-            Some(chars) => {
-                text.trim_matches(|c| crate::data::python_str(&chars).contains(c)).into()
-            }
+            Some(chars) => text.trim_matches(|c| python_str(&chars).contains(c)).into(),
             None => text.trim().into(),
         })
     });
@@ -56,9 +54,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["truncate"], |value, arguments| {
         let text = python_str(&value);
         let length = arguments.number(0, "length", 255);
-        let end = arguments
-            .get(2, "end")
-            .map_or_else(|| "...".into(), |end| crate::data::python_str(&end));
+        let end = arguments.get(2, "end").map_or_else(|| "...".into(), |end| python_str(&end));
         let whole_words = arguments.truthy(1, "killwords").is_none();
 
         // A string that exceeds the length by at most `leeway` characters is left unchanged.

@@ -55,7 +55,7 @@ impl RunContext {
     /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
     /// the bridge to stock Salt is disabled.
     pub(super) fn current_if_bridged() -> Option<Rc<Self>> {
-        SOURCES.with_borrow(Weak::upgrade).filter(|sources| sources.settings.salt.bridge)
+        SOURCES.with_borrow(Weak::upgrade).filter(|run_context| run_context.settings.salt.bridge)
     }
 
     /// Runs a function that a template calls, if the file tree's `_modules` directory defines it.
@@ -66,9 +66,9 @@ impl RunContext {
     pub(super) fn call_custom_function(
         call: &Invocation,
     ) -> Option<Result<FunctionOutput, saltern_sls::Error>> {
-        let sources = SOURCES.with_borrow(Weak::upgrade)?;
-        let definition = sources.custom_python().ok()?.functions.get(&call.function)?.clone();
-        Some(match sources.call_salt(call) {
+        let run_context = SOURCES.with_borrow(Weak::upgrade)?;
+        let definition = run_context.custom_python().ok()?.functions.get(&call.function)?.clone();
+        Some(match run_context.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
             None => Err(definition.needs_bridge("the tree's own version")),
         })
@@ -135,18 +135,18 @@ impl RunContext {
 
     /// Runs an execution function in stock Salt.
     ///
-    /// Returns `None` if the bridge is disabled, the function needs Salt's own daemons, or this
-    /// thread has no host.
+    /// Returns `None` if `salt_bridge` is off, the function needs Salt's own daemons, or no engine
+    /// is running on this thread.
     pub(super) fn call_salt(&self, call: &Invocation) -> Option<FunctionResult> {
         let host = HOST
             .with_borrow(Weak::upgrade)
             .filter(|_| self.settings.salt.bridge && !needs_daemons(&call.function))?;
-        Some(host.change(|| self.request_salt(&Request::Call(call))).map(|mut answer| {
+        Some(host.change(|| self.request_salt(&Request::Call(call))).map(|mut response| {
             FunctionOutput {
-                retcode: answer["retcode"]
+                retcode: response["retcode"]
                     .as_i64()
                     .map_or(0, |code| i32::try_from(code).unwrap_or(1)),
-                value: answer.get_mut("value").map(Value::take).unwrap_or_default(),
+                value: response.get_mut("value").map(Value::take).unwrap_or_default(),
             }
         }))
     }
@@ -205,8 +205,9 @@ impl Peer for SaltCallbacks<'_> {
     }
 
     fn file(&self, environment: &str, path: &str, _: &Path) -> Result<Option<PathBuf>, String> {
-        let found = self.sources.file(environment, path).map_err(|failure| failure.to_string())?;
-        found.map(std::path::absolute).transpose().map_err(|error| error.to_string())
+        let local_path =
+            self.sources.file(environment, path).map_err(|failure| failure.to_string())?;
+        local_path.map(std::path::absolute).transpose().map_err(|error| error.to_string())
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {

@@ -30,11 +30,11 @@ impl Engine {
     pub(in crate::run) fn with_tree_grains(
         mut context: Context,
         settings: StateSettings,
-        site: RunLocation,
+        location: RunLocation,
         call: &Invocation,
         register_stopper: impl Fn(StopGuard),
     ) -> Result<Self, FunctionError> {
-        let engine = Self::at(context.clone(), settings.clone(), site.clone());
+        let engine = Self::at(context.clone(), settings.clone(), location.clone());
         register_stopper(engine.host.stop_guard());
         if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
@@ -55,7 +55,7 @@ impl Engine {
         // An engine's grains are fixed, so changed grains need a new engine.
         context.grains = Arc::new(grains);
         drop(engine);
-        let engine = Self::at(context, settings, site);
+        let engine = Self::at(context, settings, location);
         register_stopper(engine.host.stop_guard());
         Ok(engine)
     }
@@ -99,6 +99,8 @@ impl RunContext {
                     ));
                 }
 
+                // Report the module if its content has changed. `_modules/a.py` is named
+                // `modules.a`.
                 let bytes =
                     self.files().read(environment, path).map_err(failed)?.unwrap_or_default();
                 let digest = Value::from(blake3::hash(&bytes).to_string());
@@ -111,6 +113,8 @@ impl RunContext {
         }
 
         self.store_map(SYNCED_DIGESTS_FILE, &synced)?;
+
+        // Return the list of the requested kind. `all` is not a key, so it gets the whole map.
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
@@ -135,7 +139,7 @@ impl RunContext {
         // Run the modules without their own previous output. Otherwise a module that appends to a
         // list would append again on every run.
         let custom = first_module
-            .map(|place| self.run_grains(&place, &merged(&facts)))
+            .map(|location| self.run_grains(&location, &merged(&facts)))
             .transpose()?
             .unwrap_or_default();
         facts.extend(custom.clone());

@@ -40,8 +40,9 @@ const TRIGGER_REQUISITES: [&str; 6] =
 pub(super) struct AppliedRecord {
     /// The managed resources, by the digest of their state module and name.
     resources: BTreeMap<Digest, Resource>,
-    /// The job that began or finished a plan, or that last deployed a scope. The key is a digest of
-    /// the plan's step or of the scope.
+    /// The ID of the job that began or finished applying a plan, or that last deployed a set of
+    /// states. The map key is a digest of `begun <plan>`, of `done <plan>` or of the deployment's
+    /// scope.
     jobs: BTreeMap<Digest, JobId>,
 }
 
@@ -65,8 +66,8 @@ impl AppliedRecord {
             .unwrap_or_default()
     }
 
-    /// Records `jid` as the job for `subject` (the digest of a plan's step), and returns only once
-    /// the record has been synced to disk.
+    /// Records `jid` as the job for `subject`, a digest that stands for an event such as the start
+    /// of a plan. Returns only once the record has been synced to disk.
     pub(super) fn record_job_durably(
         data_dir: &Path,
         subject: Digest,
@@ -91,8 +92,8 @@ impl AppliedRecord {
         }
     }
 
-    /// Returns the job recorded for `subject`, the digest of a plan's step or of a deployment
-    /// scope.
+    /// Returns the job recorded for `subject`, a digest that stands for the start of a plan, its
+    /// completion, or the deployment of one set of states.
     pub(super) fn job(&self, subject: Digest) -> Option<JobId> {
         self.jobs.get(&subject).copied()
     }
@@ -128,8 +129,9 @@ impl AppliedRecord {
         }
     }
 
-    /// Classifies the change that a state in a plan would make, for example as drift or as
-    /// intended. Returns `None` if the state would change nothing.
+    /// Classifies the change that a state in a plan (a saved dry run) would make. It is drift if
+    /// the host has changed since the last real run, and intended if the state's inputs have.
+    /// Returns `None` if the state would change nothing.
     pub(super) fn cause(
         &self,
         key: &DigestKey,
@@ -168,9 +170,9 @@ impl AppliedRecord {
         let replaces = matches!(state.function.as_str(), "managed" | "serialize")
             && report.changes.get("diff").is_some();
         let overwrites = replaces
-            && resource
-                .content
-                .is_some_and(|left| Some(left) != key.digest_file(host, &state.name));
+            && resource.content.is_some_and(|last_applied| {
+                Some(last_applied) != key.digest_file(host, &state.name)
+            });
         Some(if overwrites { ChangeCause::IntendedOverDrift } else { ChangeCause::Intended })
     }
 

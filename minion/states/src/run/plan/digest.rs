@@ -12,7 +12,7 @@ use std::path::Path;
 /// covers only its length and modification time.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
-/// A keyed hash. 64 bits are enough, because nobody can search for collisions without the key.
+/// A keyed hash. 64 bits are enough, because a search for collisions needs the key.
 pub(super) type Digest = u64;
 
 /// The minion's secret key for computing digests.
@@ -22,7 +22,7 @@ impl DigestKey {
     /// Derives the key from the minion's private key in `data_dir`.
     ///
     /// A host without a private key gets a fixed key. Such a host has no masters, so there is
-    /// nobody to hide the data from.
+    /// no reader to hide the data from.
     pub(super) fn of_minion(data_dir: &Path) -> Self {
         let identity = std::fs::read(data_dir.join("minion.key")).unwrap_or_default();
         Self(blake3::derive_key("saltern 2026 digests of states", &identity))

@@ -6,10 +6,9 @@
 //! states of the same run.
 
 use super::digest::Digest;
-use super::{Observer, StateObservation, would_change};
+use super::{Observer, REFUSED, StateObservation, would_change};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::StateResult;
-use saltern_wire::plan::REFUSED;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -128,6 +127,7 @@ impl Guard {
             }
         };
 
-        Some(StateResult::failure(format!("{REFUSED}{reason}; make a new plan")))
+        let comment = format!("{REFUSED}{reason}; make a new plan");
+        Some(StateResult { refused: true, ..StateResult::failure(comment) })
     }
 }

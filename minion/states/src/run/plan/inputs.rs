@@ -73,9 +73,9 @@ impl RecordingTree {
         let result = function();
         let reads = self.reads.take().unwrap_or_default();
         inputs.0.extend(
-            reads
-                .iter()
-                .map(|(question, answer)| self.key.digest_bytes(format!("{question} {answer}"))),
+            reads.iter().map(|(description, digest)| {
+                self.key.digest_bytes(format!("{description} {digest}"))
+            }),
         );
         result
     }

@@ -29,15 +29,19 @@ use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
-    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, REFUSED, deployment_scope,
+    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
 use serde_json::json;
 use std::collections::BTreeMap;
 
+/// The start of every message that tells the operator why a state or a run was refused.
+const REFUSED: &str = "Refused: ";
+
 /// A wrapper around the state function calls of one run. It records the inputs of each state and
-/// the files that the state would overwrite, and enforces the plan if there is one.
+/// the files that the state would overwrite. If the run applies a plan (a reviewed dry run), it
+/// refuses changes that the plan did not show.
 pub(super) struct Observer<'a> {
     engine: &'a Engine,
     /// The observations of each state's latest call, by state tag.
@@ -78,8 +82,9 @@ impl Engine {
         }
     }
 
-    /// Implements `state.plan`: does a dry run, and adds to each state's result its hash and the
-    /// cause of its change.
+    /// Implements `state.plan`: does a dry run, and adds two fields to each state's result. One is
+    /// a hash with which `state.apply_plan` detects later differences, and the other is the cause
+    /// of the change, such as drift.
     fn plan(&self, low: Low, lock: Option<&RunLock>) -> FunctionOutput {
         let run_digest = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
@@ -103,7 +108,7 @@ impl Engine {
     }
 
     /// Implements `state.apply_plan`: applies the states in `low`, but allows only the changes that
-    /// the plan showed.
+    /// the plan showed. A plan is an earlier dry run whose results the masters have stored.
     ///
     /// Succeeds without running anything if the plan was already applied here. Fails if the call is
     /// not a job from the masters, an earlier job applied a part of the plan, the plan cannot be
@@ -154,7 +159,8 @@ impl Engine {
         }
 
         // Repeat the dry run and compare it with the plan, to decide which states may make changes.
-        let (_, dry_run) = self.apply(low.clone(), lock, true, &mut observer);
+        let is_dry_run = true;
+        let (_, dry_run) = self.apply(low.clone(), lock, is_dry_run, &mut observer);
         let guard = Guard::new(&planned, run_digest, &observer, dry_run.finished());
 
         // Record the start before the first change, so that a crash cannot lead to a second
@@ -169,11 +175,11 @@ impl Engine {
         Ok(returned)
     }
 
-    /// Implements `state.deploy`: applies the states, unless a newer deployment of the same scope
-    /// has already run on this host.
+    /// Implements `state.deploy`: applies the states, unless a newer deployment with the same scope
+    /// (the arguments that select its states) has already run on this host.
     ///
-    /// Masters offer deployments in order, but a master that is cut off from the cluster may still
-    /// offer a superseded one.
+    /// Masters send deployments in order, but a master that is cut off from the cluster may still
+    /// send a superseded one.
     fn deploy(
         &self,
         args: &Args,
@@ -201,8 +207,8 @@ impl Engine {
         Ok(self.apply_and_record(low, lock, None))
     }
 
-    /// Runs the states in `low`, restricted by `guard` if there is one. Unless the `test` option is
-    /// set, adds the run to the host's record of applied states.
+    /// Runs the states in `low`. A `guard` restricts them to the changes that a plan showed. Unless
+    /// the `test` option is set, adds the run to the host's record of applied states.
     fn apply_and_record(
         &self,
         low: Low,
@@ -245,8 +251,9 @@ impl<'a> Observer<'a> {
         self.guard.is_some()
     }
 
-    /// Calls a state function. Under a plan, does a dry run first, and returns the guard's result
-    /// instead if the state has nothing to change or is not allowed to change anything.
+    /// Calls a state function. If the run applies a plan (a reviewed dry run), checks the state
+    /// first. It is then not applied if it has nothing to change, and fails if the plan does not
+    /// allow its change.
     pub(super) fn call(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         if self.is_guarded() {
             let check_result = self.observe(StateCall { test: true, ..call.clone() })?;
@@ -278,7 +285,8 @@ impl<'a> Observer<'a> {
     /// Returns a digest of the current content of the files that `state` would overwrite or remove,
     /// according to its dry run `check_result`.
     ///
-    /// Returns `None` if `state` is not a `file` state, or if its file is new or still pending.
+    /// Returns `None` if `state` is not a `file` state, or if the dry run reports `newfile` or
+    /// `pending`.
     fn overwritten_digest(&self, state: &State, check_result: &StateResult) -> Option<Digest> {
         let key = self.engine.digest_key();
         let changes = check_result.changes.as_object()?;
@@ -302,8 +310,8 @@ impl<'a> Observer<'a> {
         )
     }
 
-    /// Returns the observations of `state`. If its function was never called, the inputs are just
-    /// its declared arguments.
+    /// Returns the inputs and other facts recorded during the latest call of the function of
+    /// `state`. If it was never called, the inputs are just its declared arguments.
     fn observation_of(&self, state: &State) -> StateObservation {
         let uncalled = || StateObservation {
             inputs: Inputs::declared(self.engine.digest_key(), state),
@@ -312,7 +320,8 @@ impl<'a> Observer<'a> {
         self.states.get(&state.tag()).cloned().unwrap_or_else(uncalled)
     }
 
-    /// Returns the plan hash of a finished state. `run` is the digest of the run's set of states.
+    /// Returns the hash that represents a finished state in a plan. `run` is the digest of the tags
+    /// of all states in the run.
     fn hash(
         &self,
         run: Digest,
@@ -320,12 +329,12 @@ impl<'a> Observer<'a> {
     ) -> PlanStateHash {
         let key = self.engine.digest_key();
         let observed = self.observation_of(state);
-        let found = json!([report.result, report.changes, report.comment, observed.overwritten]);
+        let outcome = json!([report.result, report.changes, report.comment, observed.overwritten]);
         PlanStateHash {
             run,
             state: key.digest_bytes(state.tag()),
             inputs: key.digest_value(&json!(observed.inputs)),
-            check_result: key.digest_value(&found),
+            check_result: key.digest_value(&outcome),
         }
     }
 }

@@ -167,6 +167,8 @@ impl PortProbe {
 impl HttpProbe {
     /// Fetches the URL with `curl`, and checks the response's status and body.
     fn get(&self, host: &HostMut) -> Result<(), String> {
+        // `-q` ignores `.curlrc`, `-g` turns off URL globbing, and `-sS` prints errors but no
+        // progress. Only HTTP and HTTPS are allowed, and local addresses bypass any proxy.
         let curl = Program::new("curl").args([
             "-q",
             "-gsS",
@@ -176,7 +178,7 @@ impl HttpProbe {
             "localhost,127.0.0.1,::1",
         ]);
 
-        // `-w` appends the status code to the body, on a line of its own.
+        // `-m` limits the time. `-w` appends the status code to the body, on a line of its own.
         let curl = curl.args([
             "-m",
             &ATTEMPT_TIMEOUT.as_secs().to_string(),

@@ -114,7 +114,7 @@ impl StateTest {
         &self,
         mut context: Context,
         mut settings: StateSettings,
-        site: RunLocation,
+        location: RunLocation,
         on_host: bool,
     ) -> Vec<TestCase> {
         // Override the minion's ID and grains with those that the test file gives.
@@ -129,6 +129,8 @@ impl StateTest {
             arguments: vec![sls_of(&self.path).into()],
             ..Invocation::default()
         };
+
+        // Dropping a stopper cancels its engine, so retain them until the test ends.
         let stoppers = RefCell::new(Vec::new());
 
         // Each step gets a new engine, as each real run does.
@@ -137,7 +139,7 @@ impl StateTest {
             let created = Engine::with_tree_grains(
                 context.clone(),
                 settings.clone(),
-                site.clone(),
+                location.clone(),
                 &apply,
                 register_stopper,
             );
@@ -148,7 +150,7 @@ impl StateTest {
         };
 
         // Render the SLS. If that fails, no other step can run.
-        let mut cases = match new_engine().and_then(|runner| runner.compile(&sls_of(&self.path))) {
+        let mut cases = match new_engine().and_then(|engine| engine.compile(&sls_of(&self.path))) {
             Ok(low) => self.check_rendered(&low),
             Err(reason) => return vec![test_case_from(&self.path, "renders", Err(reason))],
         };
@@ -160,23 +162,26 @@ impl StateTest {
                 ..test_case_from(&self.path, &name, Err("it needs a host".into()))
             };
             cases.push(if on_host {
-                test_case_from(&self.path, name, new_engine().and_then(|runner| work(&runner)))
+                test_case_from(&self.path, name, new_engine().and_then(|engine| work(&engine)))
             } else {
                 skipped
             });
         };
 
         if let Some(Apply { twice }) = &self.apply {
-            run_step("applies".into(), &|runner| check_run_result(runner.call(&apply), false));
+            let run_sls = |engine: &Engine, expect_no_changes: bool| {
+                check_run_result(engine.call(&apply), expect_no_changes)
+            };
+
+            // The first run may make changes. The second run must not.
+            run_step("applies".into(), &|engine| run_sls(engine, false));
             if let Some(Twice::Clean) = twice {
-                run_step("a second run changes nothing".into(), &|runner| {
-                    check_run_result(runner.call(&apply), true)
-                });
+                run_step("a second run changes nothing".into(), &|engine| run_sls(engine, true));
             }
         }
 
         for check in &self.check {
-            run_step(check.to_string(), &|runner| check.run(&runner.host));
+            run_step(check.to_string(), &|engine| check.run(&engine.host));
         }
         cases
     }
@@ -187,14 +192,12 @@ impl StateTest {
         let mut cases = vec![test_case_from(&self.path, "renders", Ok(()))];
         let Some(Render { has, lacks, count }) = &self.render else { return cases };
 
-        let find = |wanted: &String| {
-            low.states().find(|state| state.id == *wanted || state.name == *wanted)
-        };
+        let find =
+            |name: &String| low.states().find(|state| state.id == *name || state.name == *name);
 
-        for wanted in has {
-            let result =
-                find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
-            cases.push(test_case_from(&self.path, format!("has {wanted}"), result));
+        for name in has {
+            let result = find(name).map(drop).ok_or_else(|| "no state has this ID or name".into());
+            cases.push(test_case_from(&self.path, format!("has {name}"), result));
         }
 
         for unwanted in lacks {
@@ -203,8 +206,9 @@ impl StateTest {
             cases.push(test_case_from(&self.path, format!("lacks {unwanted}"), result));
         }
 
-        let found = low.states().count();
-        let counted = |count| if count == found { Ok(()) } else { Err(format!("it has {found}")) };
+        let actual = low.states().count();
+        let counted =
+            |count| if count == actual { Ok(()) } else { Err(format!("it has {actual}")) };
         cases.extend(count.map(|count| {
             test_case_from(&self.path, format!("has {count} states"), counted(count))
         }));

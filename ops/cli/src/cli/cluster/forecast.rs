@@ -63,7 +63,8 @@ fn commit_latency(candidate: &LeaderCandidate) -> String {
     }
 }
 
-/// Returns the leader's name, or a list of the candidates if an election has to decide.
+/// Returns the name of the leader in `outlook`, the cluster before or after a predicted loss of
+/// masters. If an election has to decide, lists the candidates instead.
 fn describe_leader(outlook: &Outlook) -> String {
     match (&outlook.leader, outlook.candidates.as_slice()) {
         (Some(leader), _) => leader.clone(),
@@ -76,7 +77,8 @@ fn describe_leader(outlook: &Outlook) -> String {
     }
 }
 
-/// Returns the fields that the nested format shows for the cluster before or after the loss.
+/// Returns the fields to print for `outlook`, the cluster before or after a predicted loss of
+/// masters.
 fn outlook_fields(outlook: &Outlook) -> Value {
     let commits: Map = outlook
         .candidates
@@ -119,6 +121,8 @@ impl Printable for ForecastPage {
         out + &nested::text(&rest.into(), nested::ORDERED)
     }
 
+    /// Formats the forecast for a loss of masters as a table. For the cluster before and after the
+    /// loss, it has one row for each master that may become leader.
     fn table(&self) -> Table {
         let mut table =
             Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
@@ -160,6 +164,7 @@ mod tests {
     use super::*;
     use crate::output::{Format, text};
 
+    /// Returns the forecast for a cluster of three masters that loses its leader m1.
     fn sample_forecast() -> ForecastPage {
         let candidate = |name: &str, region: &str, us| LeaderCandidate {
             name: name.into(),

@@ -19,15 +19,16 @@ use std::time::Duration;
 /// The API route for membership changes.
 const PATH: &str = "/v1/cluster/members";
 
-/// The interval between two polls of a change that is in progress.
+/// The interval between two polls of a membership change that is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The maximum number of polls before the command stops waiting. They take ten minutes, which is
-/// enough for a learner to catch up or for the largest master to drain.
+/// The maximum number of polls before the command stops waiting for a membership change. They take
+/// ten minutes, which is enough for a learner to catch up or for the largest master to hand its
+/// minions over to others.
 const POLLS_MAX: u32 = 1_200;
 
-/// The maximum number of attempts at a change that conflicts with concurrent updates of the master
-/// list, as long as its plan stays the same.
+/// The maximum number of attempts at a membership change that conflicts with concurrent updates of
+/// the master list. It is retried only while its steps remain those that the operator confirmed.
 const ATTEMPTS_MAX: u32 = 4;
 
 /// Arguments that name a master and control how its membership change is made.
@@ -77,6 +78,8 @@ pub(super) async fn remove(
 
     let (change, code) = plan_and_apply(MemberChange::Remove, arguments, session).await?;
     session.screen.note(&change.outcome())?;
+
+    // List the changes that were submitted through the removed master.
     session.screen.note(&format!(
         "What came in by {} (master {master}), newest first, without jobs:",
         arguments.master
@@ -156,6 +159,8 @@ async fn plan_and_apply(
 
     // Show the plan that was applied, not the plan of the last poll.
     response.plan = applied_plan;
+
+    // The exit code 75 (`EX_TEMPFAIL`) means that the change is still in progress.
     let code = if response.complete { 0 } else { 75 };
     Ok((Change { answer: response, dry_run: false }, code))
 }
@@ -203,8 +208,8 @@ async fn send_member_request(
     session.unwrap_response(response)
 }
 
-/// Formats a plan for the operator: its steps or the reason for refusing it, the change in voters,
-/// and any warnings.
+/// Formats the plan of a membership change for the operator: its steps or the reason for refusing
+/// it, the change in voters, and any warnings.
 fn format_plan(plan: &MemberPlan) -> String {
     let mut out = format!("{} {}:\n", plan.change, plan.name);
     if let Some(cause) = &plan.refused {

@@ -7,8 +7,9 @@ use crate::output::{Printable, document};
 use saltern_wire::Value;
 use saltern_wire::api::member::{SecretsView, WrongDealer};
 
-/// Requests a new state secret for the masters. With `show`, only prints which secret is current
-/// and which masters hold it. `yes` skips the confirmation.
+/// Requests the masters to replace the state secret, the key material that they all share. With
+/// `show`, only prints which secret is current and which masters hold it. `yes` skips the
+/// confirmation.
 ///
 /// Returns the exit code 75 if the requested rotation is still in progress, and otherwise 0.
 pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {

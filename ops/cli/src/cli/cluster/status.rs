@@ -78,6 +78,11 @@ impl Printable for Status {
         crate::output::document(self)
     }
 
+    /// Formats the cluster status in Salt's nested style: the headline, facts about the cluster,
+    /// the backups, and each master.
+    ///
+    /// The coverage says how many masters contributed to the minion count. The profile is the
+    /// cluster's set of timeouts. The feature level determines which features the masters may use.
     fn nested(&self) -> String {
         let status = &self.status;
         let mut out = self.headline();
@@ -96,7 +101,7 @@ impl Printable for Status {
             "profile": status.timing.as_ref().map_or_else(|| "not known".into(), describe_profile),
             "preferred region": preferred_region(status),
             "feature level": status.level,
-            "master_list": format!(
+            "master list": format!(
                 "generation {}, version {}",
                 status.master_list.0, status.master_list.1
             ),
@@ -116,6 +121,7 @@ impl Printable for Status {
         out + &nested::entry("members", &members.into(), nested::ORDERED)
     }
 
+    /// Formats the cluster status as a table with one row for each master, below the headline.
     fn table(&self) -> Table {
         let status = &self.status;
         let mut table = Table::new(&[
@@ -153,8 +159,8 @@ impl Printable for Status {
     }
 }
 
-/// Formats a master's software version and the newest feature level that it supports. The result is
-/// empty if the version is unknown.
+/// Formats a master's software version and the newest feature level (cluster protocol version) that
+/// it supports. The result is empty if the software version is unknown.
 fn version(member: &MemberStatus) -> String {
     let level =
         member.level.map(|level| format!(" (knows feature level {level})")).unwrap_or_default();
@@ -179,7 +185,8 @@ fn backup_fields(backup: &BackupStatus) -> Value {
     })
 }
 
-/// Formats the cluster's timing profile, and names the masters that do not use it yet.
+/// Formats the cluster's timing profile (the set of timeouts that suits its network latency), and
+/// names the masters that do not use it yet.
 fn describe_profile(timing: &TimingStatus) -> String {
     let chosen = if timing.profile.fixed().is_none() { " (auto)" } else { "" };
     let other = if timing.mismatched_masters.is_empty() {
@@ -195,8 +202,8 @@ fn preferred_region(status: &ClusterStatus) -> &str {
     if region.is_empty() { "none" } else { region }
 }
 
-/// Formats a master's Raft role. Appends its catch-up progress, and whether it is draining or lacks
-/// files, where these apply.
+/// Formats a master's Raft role. Where these apply, appends how far it has caught up with the log,
+/// that it is handing over its minions (draining), and that it lacks state or pillar files.
 fn describe_role(member: &MemberStatus) -> String {
     let mut role = member.role.clone();
     if let Some((percent, _)) = catch_up_progress(member) {
@@ -232,8 +239,9 @@ fn catch_up_progress(member: &MemberStatus) -> Option<(u64, String)> {
     ))
 }
 
-/// Returns the fields that the nested format shows for one master, the most important first. A
-/// quarantined master gets the cause and the remedy instead of its statistics.
+/// Returns the fields that the nested format shows for one master, the most important first. For a
+/// master that is quarantined and must rejoin the cluster, returns the cause and the remedy instead
+/// of its statistics.
 fn member_fields(member: &MemberStatus) -> Value {
     let or_unknown = |text: String| if text.is_empty() { "not known".to_owned() } else { text };
     if let Some(cause) = &member.quarantined {
@@ -373,7 +381,7 @@ mod tests {
 
     #[test]
     fn lagging_joiner_shows_its_catch_up_progress() {
-        let far = MemberStatus {
+        let joiner = MemberStatus {
             role: "joining".into(),
             last_log: Some(1_000),
             lag: Some(3_000),
@@ -381,8 +389,11 @@ mod tests {
             ..member("m3", true)
         };
 
-        assert_eq!(describe_role(&far), "joining 25 %, draining");
-        assert_eq!(catch_up_progress(&far), Some((25, "1000 of 4000 entries, lacks 3000".into())));
+        assert_eq!(describe_role(&joiner), "joining 25 %, draining");
+        assert_eq!(
+            catch_up_progress(&joiner),
+            Some((25, "1000 of 4000 entries, lacks 3000".into()))
+        );
         assert_eq!(describe_role(&member("m1", true)), "leader");
     }
 

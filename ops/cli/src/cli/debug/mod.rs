@@ -38,7 +38,7 @@ const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The timeout for downloading the metrics or readiness text.
 const TEXT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// The number of recent jobs listed in the bundle, without their arguments.
+/// The number of recent jobs listed in a debug bundle, without their arguments.
 const JOBS_LIMIT: &str = "200";
 
 /// The subcommands of `saltern debug`, which collect information for support.
@@ -119,7 +119,7 @@ const LOGS_NOTE: &str = "Logs are not part of this archive. Look through them be
                     journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
                     journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
 
-/// The content of one file in the bundle, or the reason why it could not be collected.
+/// The content of one file in a debug bundle, or the reason why it could not be collected.
 type BundlePart = Result<Value, String>;
 
 /// Describes this program: its version, its platform, and the names (not the values) of the

@@ -23,12 +23,12 @@ const SECRET_NAME_PARTS: [&str; 9] = [
     "bearer",
 ];
 
-/// Fields whose values look like keys but are public: the cluster id and the fingerprints that
-/// minions pin.
+/// The fields that are not redacted, because their values look like secret keys but are public: the
+/// cluster id and key fingerprints.
 const PUBLIC_FIELDS: [&str; 3] = ["cluster", "ca_fingerprint", "fingerprint"];
 
-/// The longest run of letters and digits that is never treated as a key. A 128-bit key has 32
-/// hexadecimal digits, or 22 characters in base64. A job id has 20 digits.
+/// The longest sequence of letters and digits that is never redacted as a possible secret key. A
+/// 128-bit key has 32 hexadecimal digits, or 22 characters in base64. A job id has 20 digits.
 const RUN_MAX: usize = 21;
 
 /// Returns a copy of a JSON value with possible secrets replaced by a placeholder.
@@ -47,7 +47,8 @@ pub fn redact_value(value: &Value) -> Value {
     }
 }
 
-/// Redacts the value of the object field `name`, taking the name into account.
+/// Redacts the value of the JSON field `name`. A name that suggests a secret hides the whole value,
+/// unless it is a number, a boolean or null. A string in one of the `PUBLIC_FIELDS` is kept.
 fn redact_field(name: &str, value: &Value) -> Value {
     let lower = name.to_lowercase();
     let has_secret_name = SECRET_NAME_PARTS.iter().any(|part| lower.contains(part));
@@ -82,8 +83,8 @@ pub fn redact_text(text: &str) -> String {
     out
 }
 
-/// Redacts one line: runs of characters that look like keys, and the value in `NAME=VALUE` or
-/// `NAME: VALUE` if the name suggests a secret.
+/// Redacts one line: sequences of characters that look like secret keys, and the value in
+/// `NAME=VALUE` or `NAME: VALUE` if the name suggests a secret.
 fn redact_line(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut run = String::new();
@@ -120,7 +121,7 @@ fn secret_value_offset(line: &str) -> Option<usize> {
     is_secret.then_some(at + 1)
 }
 
-/// Returns the placeholder if the character sequence `run` looks like a key, and otherwise `run`
+/// Returns `REDACTED` if the character sequence `run` looks like a secret key, and otherwise `run`
 /// itself.
 ///
 /// A key contains both letters and digits, and has a stretch of more than [`RUN_MAX`] characters
@@ -138,15 +139,17 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// A value is redacted if its key suggests a secret, or if it looks like one: long hexadecimal
+    /// or Base64 text, or a PEM key. Public identifiers such as the cluster id are kept.
     #[test]
     fn secrets_are_redacted_at_any_depth() {
         let hex = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
-        let base = "q83vEjRWeJq83vEjRWeJASNFZ4mrze8BI0VniavN7w";
+        let base64 = "q83vEjRWeJq83vEjRWeJASNFZ4mrze8BI0VniavN7w";
         let value = json!({
             "state_secret": "short",
             "join": {"token": ["a", "b"]},
             "note": format!("it is {hex} there"),
-            "other": base,
+            "other": base64,
             "cluster": hex,
             "ca_fingerprint": hex,
             "tokens_max": 5,
@@ -156,7 +159,7 @@ mod tests {
             "list": [{"password": "hunter2"}],
         });
 
-        let expect = json!({
+        let expected = json!({
             "state_secret": REDACTED,
             "join": {"token": REDACTED},
             "note": format!("it is {REDACTED} there"),
@@ -169,7 +172,7 @@ mod tests {
             "pem": format!("{REDACTED}\nafter"),
             "list": [{"password": REDACTED}],
         });
-        assert_eq!(redact_value(&value), expect);
+        assert_eq!(redact_value(&value), expected);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use super::Finding;
 use saltern_wire::api::member::WrongDealer;
 
 /// Returns the error finding for a report that the master `dealer` gave the master `witness` a
-/// wrong share of the CA's key.
+/// wrong share of the CA's private key, which is split among the masters.
 ///
 /// No other master can verify such a report, so the remedy names both as suspects.
 pub fn judge_dealer(WrongDealer { dealer, witness }: &WrongDealer) -> Finding {

@@ -18,7 +18,7 @@ const LAG_WARNING: u64 = 10_000;
 const SYNC_WARNING_US: u64 = 20_000;
 
 /// The p99 fsync latency, in microseconds, from which the disk gets an error, because it delays
-/// heartbeats on the LAN timing profile.
+/// Raft heartbeats at the timeouts that are used on a LAN.
 const SYNC_ERROR_US: u64 = 100_000;
 
 /// The percentage of free disk space below which a warning is given. A snapshot and its copy must
@@ -29,19 +29,20 @@ const FREE_WARNING_PERCENT: u64 = 15;
 /// refuse writes.
 const FREE_ERROR_PERCENT: u64 = 5;
 
-/// The number of file descriptors that a master needs without any minions, for its log, tables,
-/// mesh and API.
+/// The number of file descriptors that a master needs without any minions, for its Raft log, its
+/// database, its connections to other masters and its API.
 const DESCRIPTORS_BASE: u64 = 2_048;
 
 /// The number of file descriptors that each connected minion uses on a master: one for its session
-/// and one for its fan-out subscription.
+/// and one for its subscription to broadcasts.
 const DESCRIPTORS_PER_MINION: u64 = 2;
 
-/// The clock difference, in seconds, above which a warning is given. It is small because operators
-/// compare the timestamps in lists.
+/// The difference between a master's clock and this machine's, in seconds, above which a warning is
+/// given. It is small because operators compare the timestamps in lists.
 const CLOCK_WARNING_S: u64 = 2;
 
-/// The clock difference, in seconds, above which an error is given.
+/// The difference between a master's clock and this machine's, in seconds, above which an error is
+/// given.
 const CLOCK_ERROR_S: u64 = 60;
 
 /// The remaining validity of a certificate, in days, below which a warning is given.
@@ -83,8 +84,8 @@ pub struct LocalMeasurements {
     pub clock_synced: Option<bool>,
 }
 
-/// Returns an error finding if `minion` has been cloned or reports a storage error, and otherwise
-/// `None`.
+/// Returns an error finding if `minion` has been cloned (several hosts use its identity) or reports
+/// a storage error, and otherwise `None`.
 pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     let id = minion.id.as_str();
     if minion.cloned.is_some() {
@@ -145,8 +146,8 @@ fn judge_warning(warning: &ClusterWarning) -> Finding {
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }
 
-/// Returns a warning if the cluster has switched itself from the LAN timing profile to a slower
-/// one. The cluster never switches back without an operator.
+/// Returns a warning if the cluster has switched itself from the LAN timing profile (a set of
+/// timeouts) to a slower one. The cluster never switches back without an operator.
 fn judge_profile(status: &ClusterStatus) -> Option<Finding> {
     let timing = status.timing.as_ref()?;
     let profile = timing.timing;
@@ -239,8 +240,8 @@ fn judge_member(member: &MemberStatus) -> Finding {
     }
 }
 
-/// Evaluates whether a master holds the file revisions that it should serve. Returns `None` if the
-/// master reported nothing about its files.
+/// Evaluates whether a master holds the revisions of the state and pillar files that it should
+/// serve. Returns `None` if the master reported nothing about its files.
 fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
     let name = &member.name;
     let files = member.files.as_ref()?;
@@ -271,7 +272,8 @@ fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
     })
 }
 
-/// Returns an error finding for each problem that a master has with its file sources.
+/// Returns an error finding for each problem that a master has with the sources of its state and
+/// pillar files, such as directories and Git remotes.
 fn judge_sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
     let remedy = "mend that; until then the former revision is served";
     let problems = member.files.iter().flat_map(|files| &files.problems);
@@ -298,6 +300,8 @@ fn judge_versions(status: &ClusterStatus, own_version: &str) -> Finding {
         status.level
     );
 
+    // The feature level determines which features are in use. It rises only once all masters
+    // support the next one.
     if masters_by_version.len() > 1 {
         Finding::warning(
             "versions",
@@ -312,8 +316,9 @@ fn judge_versions(status: &ClusterStatus, own_version: &str) -> Finding {
     }
 }
 
-/// Evaluates whether the latency between the masters suits the timing profile, and whether all
-/// masters use that profile. The round trips were measured from the master `answered_by`.
+/// Evaluates whether the latency between the masters suits the cluster's timing profile (its set of
+/// timeouts), and whether all masters use that profile. The round trips were measured from the
+/// master `answered_by`.
 fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     let worst = status
         .members
@@ -349,6 +354,8 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     if timing.mismatched_masters.is_empty() {
         Finding::ok("round_trips", "cluster", text)
     } else {
+        // Some masters still run with another profile. They restart one at a time to adopt the new
+        // one.
         let text =
             format!("{text}; another timing runs on {}", timing.mismatched_masters.join(", "));
         Finding::warning(
@@ -404,6 +411,7 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
 pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in probes {
+        // A port has a `cause` only if the connection to it failed.
         let closed: Vec<String> = master
             .ports
             .iter()
@@ -467,6 +475,8 @@ fn judge_certificate(master: &MasterProbe) -> Option<Finding> {
                 remedy,
             )
         }
+
+        // `days` is the time until the certificate expires, and is negative if it has expired.
         Ok(days) if *days < CERTIFICATE_WARNING_DAYS => {
             let remedy = "give it a new certificate: see the runbook on certificates";
             if *days < 0 {
@@ -765,19 +775,21 @@ mod tests {
         assert_eq!(faults(&judged("geo")), [], "an operator chose this profile");
     }
 
+    /// A probe holds what `saltern doctor` measured of one master. A port is
+    /// `(purpose, address, connection error)`, and `certificate` holds the days until expiry.
     #[test]
     fn ports_certificates_and_clocks_are_judged() {
         // Each case changes one thing in the probe of a healthy master.
         let master = |change: fn(&mut MasterProbe)| {
-            let mut reached = MasterProbe {
+            let mut probe = MasterProbe {
                 name: "m2".into(),
                 ports: vec![("fan-out", "m:4505".into(), None)],
                 certificate: Some(Ok(900)),
                 clock_ahead_s: Some(-1),
             };
 
-            change(&mut reached);
-            judge_probes(&[reached])
+            change(&mut probe);
+            judge_probes(&[probe])
         };
 
         assert_eq!(faults(&master(|_| {})), []);
@@ -823,6 +835,9 @@ mod tests {
         );
     }
 
+    /// Checks the findings of `saltern doctor` about this machine. `sync_us` holds the median and
+    /// p99 of the fsync latency, `space` the free and total bytes, and `files_max` each process's
+    /// open-file limit.
     #[test]
     fn local_disk_limits_and_clock_are_judged() {
         // Each case changes one of the measurements of a healthy machine.

@@ -173,6 +173,7 @@ pub(super) async fn examine(
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
 
+    // Report masters that handed out a wrong share of the CA's key. An error is ignored.
     if let Ok(secrets) =
         client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await
     {
@@ -198,6 +199,7 @@ pub(super) async fn examine(
         findings.extend(judge_local(&local, &status));
     }
 
+    // Clear the progress line.
     screen.progress("")?;
     Ok(findings)
 }

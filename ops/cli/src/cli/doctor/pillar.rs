@@ -53,6 +53,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         ));
     }
 
+    // Warn about environments whose top file is not merged with that of `base`.
     for environment in unmerged {
         let text = format!(
             "the top.sls of {environment} counts only with pillarenv={environment} of an admin"
@@ -95,6 +96,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         ));
     }
 
+    // Warn about secrets that a master which was since removed may know.
     if !old_secrets.is_empty() {
         let text = format!(
             "older than the state secret, so known to any master removed since: {}",

@@ -18,7 +18,8 @@ use saltern_wire::io::Entropy;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The exit code when a guardrail aborted the drill or prevented its start.
+/// The exit code when a safety limit aborted a drill (a fault injection test on a live cluster) or
+/// prevented its start.
 pub(super) const EXIT_GUARDRAIL: u8 = 2;
 
 /// The subcommands of `saltern drill`.
@@ -79,14 +80,14 @@ pub async fn run(
     }
 }
 
-/// Parses the scenarios that are built into this program.
+/// Parses the fault injection scenarios that are built into this program.
 fn builtin_scenarios() -> Result<Vec<Scenario>, CliError> {
     let parsed = SHIPPED.iter().map(|(name, text)| scenario::parse(&format!("{name}.yaml"), text));
     parsed.collect::<Result<_, _>>().map_err(|error| CliError::Usage(error.to_string()))
 }
 
-/// Loads a built-in scenario by its name, or a scenario file by its path. A path must contain `/`
-/// or `.`.
+/// Loads a built-in fault injection scenario by its name, or a scenario file by its path. A path
+/// must contain `/` or `.`.
 ///
 /// Fails with `Usage` if the name is unknown or the scenario is invalid, and with `Input` if the
 /// file is unreadable or too large.
@@ -118,8 +119,8 @@ fn load_scenario(name_or_path: &str) -> Result<Scenario, CliError> {
     scenario::parse(name_or_path, &text).map_err(usage)
 }
 
-/// Returns the directory for drill reports: `given` if set, else `saltern/drills` under
-/// `$XDG_STATE_HOME` or `~/.local/state`.
+/// Returns the directory for the reports of drills (fault injection tests): `given` if set, else
+/// `saltern/drills` under `$XDG_STATE_HOME` or `~/.local/state`.
 ///
 /// Fails with `Usage` if none of these is available.
 fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
@@ -137,10 +138,11 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     })
 }
 
-/// Prints the stored report that `selector` names, which is a prefix of a run's id or `latest`.
-/// Without a selector, lists all stored runs.
+/// Prints the stored report of the drill (fault injection test) that `selector` names, which is a
+/// prefix of its id or `latest`. Without a selector, lists all stored drills. `reports` overrides
+/// the default directory.
 ///
-/// Returns the exit code of the run's verdict, 1 if no run matches, or 0 for the list.
+/// Returns the exit code of the drill's verdict, 1 if no drill matches, or 0 for the list.
 fn show_reports(
     selector: Option<&str>,
     reports: Option<PathBuf>,

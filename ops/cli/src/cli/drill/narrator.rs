@@ -17,7 +17,8 @@ const LINE_EVERY_MS: u64 = 5_000;
 /// The interval between updates of the status line on a terminal, in milliseconds.
 const REFRESH_EVERY_MS: u64 = 250;
 
-/// The length of the window over which the write rate is computed, in milliseconds.
+/// The length of the window over which the status line's rate of test writes is computed, in
+/// milliseconds.
 const WINDOW_MS: u64 = 2_000;
 
 /// Prints a line on stderr, and ignores a failure.
@@ -26,7 +27,7 @@ pub(super) fn print_stderr(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// A printer of a running drill's actions and status on stderr.
+/// A printer of the actions and status of a running drill (a fault injection test) on stderr.
 pub(super) struct Narrator {
     spinner: indicatif::ProgressBar,
     /// The time of the latest observation, in milliseconds since the drill began.
@@ -36,7 +37,8 @@ pub(super) struct Narrator {
     status: LiveStatus,
 }
 
-/// The observations about the cluster from which a drill's status line is built.
+/// The observations about the cluster from which the status line of a running drill (a fault
+/// injection test) is built.
 #[derive(Default)]
 struct LiveStatus {
     phase: Option<Phase>,
@@ -101,8 +103,9 @@ impl DrillObserver for Narrator {
 }
 
 impl LiveStatus {
-    /// Updates the status with one observation of the drill. Returns the observation's time in
-    /// milliseconds, or `None` if the status line does not use this kind of note.
+    /// Updates the status with `note`, one observation from a running drill (a fault injection
+    /// test). Returns the observation's time in milliseconds, or `None` if the status line does not
+    /// use this kind of note.
     fn record(&mut self, note: &Note) -> Option<u64> {
         if let Note::Phase { at_ms, phase } = note {
             self.phase = Some(*phase);
@@ -129,11 +132,13 @@ impl LiveStatus {
             return Some(*at_ms);
         }
 
+        // A master has stopped responding.
         if let Note::Silent { at_ms, master } = note {
             self.silent.insert(master.clone());
             return Some(*at_ms);
         }
 
+        // A minion has attached to a master or has left it.
         if let Note::Moved { at_ms, minion, master, attached } = note {
             let masters = self.masters_by_minion.entry(minion.clone()).or_default();
             if *attached {
@@ -192,6 +197,8 @@ mod tests {
     use super::*;
     use saltern_drill::note::OperationOutcome;
 
+    /// Feeds observations from a drill (a fault injection test) into the live status, and checks
+    /// the line that the operator sees.
     #[test]
     fn status_line_shows_failed_writes_and_lost_masters() {
         let mut status = LiveStatus::default();

@@ -59,8 +59,9 @@ pub(in crate::cli) struct Planned {
 }
 
 impl Planned {
-    /// Formats the plan for the operator: its steps, the masters that it takes offline, the
-    /// forecast, the objectives, the canaries, and any reasons why it is not allowed.
+    /// Formats the plan of a drill (a fault injection test) for the operator: its steps, the
+    /// masters that it takes offline, the predicted effect, the objectives, the minions that run
+    /// test jobs, and any reasons why it is not allowed.
     pub fn text(&self) -> String {
         let plan = &self.plan;
         let scenario = &self.scenario;
@@ -121,6 +122,8 @@ impl Planned {
             }
         }
 
+        // The objectives limit the outage (the gap) and the number of lost or duplicated
+        // operations.
         let minion_gap = scenario
             .objectives
             .minion_gap_p99_ms
@@ -137,6 +140,7 @@ impl Planned {
             ),
         );
 
+        // The canaries are the minions that run test jobs during the drill.
         match self.canaries.as_slice() {
             [] => add_line(
                 "canaries",
@@ -182,7 +186,7 @@ impl Printable for Planned {
     }
 }
 
-/// The printable report of one drill run.
+/// The printable report of one drill (a fault injection test).
 pub(super) struct DrillReportOutput(pub Report);
 
 impl Printable for DrillReportOutput {
@@ -190,6 +194,8 @@ impl Printable for DrillReportOutput {
         document(&self.0)
     }
 
+    /// Formats the report of a drill (a fault injection test) for the operator: the verdict, the
+    /// measurements, and any problems that were found.
     fn nested(&self) -> String {
         let report = &self.0;
         let findings = &self.0.findings;
@@ -302,7 +308,7 @@ impl Printable for DrillReportOutput {
     }
 }
 
-/// The list of earlier drill runs, each with the directory of its report.
+/// The list of earlier drills (fault injection tests), each with the directory of its report.
 pub(super) struct DrillRunList(pub Vec<(PathBuf, Report)>);
 
 impl Printable for DrillRunList {

@@ -28,8 +28,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The minimum number of leading digits of the cluster id that the operator must give to confirm a
-/// drill.
+/// The minimum number of leading digits of the cluster id that the operator must give before faults
+/// are injected into that cluster.
 const CONFIRM_DIGITS_MIN: usize = 8;
 
 /// The arguments of `saltern drill plan` and `saltern drill run`.
@@ -59,8 +59,8 @@ pub struct RunArguments {
     pub reports: Option<PathBuf>,
 }
 
-/// The plan of a drill and the facts about the cluster that were gathered before any fault is
-/// injected.
+/// The plan of a drill (a fault injection test) and the facts about the cluster that were gathered
+/// before any fault is injected.
 struct PreparedDrill {
     clients: MasterClients,
     status: ClusterStatus,
@@ -73,15 +73,15 @@ struct PreparedDrill {
     /// The software version of each master by name, and of this program as `saltern`.
     versions: BTreeMap<String, String>,
     digest: String,
-    /// The seed with which the canaries were chosen.
+    /// The seed for the random choice of the minions that run test jobs.
     seed: u64,
 }
 
-/// Plans a drill and prints the plan. Unless `plan_only` or `--dry-run` is set, then asks for
-/// confirmation and runs the drill.
+/// Plans a drill (a fault injection test) and prints the plan. Unless `plan_only` or `--dry-run` is
+/// set, then asks for confirmation and runs the drill.
 ///
-/// Returns `EXIT_GUARDRAIL` if the plan is refused, 0 if only an allowed plan was printed, and
-/// otherwise the exit code of the verdict.
+/// Returns `EXIT_GUARDRAIL` if a safety limit forbids the plan, 0 if only an allowed plan was
+/// printed, and otherwise the exit code of the drill's verdict.
 pub(super) async fn run(
     arguments: RunArguments,
     plan_only: bool,
@@ -118,8 +118,8 @@ pub(super) async fn run(
     run_drill(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
 }
 
-/// Queries the masters, chooses the canary minions and plans `scenario` for the cluster. Changes
-/// nothing.
+/// Queries the masters, chooses the minions that run test jobs, and plans the faults of `scenario`
+/// for the cluster. Changes nothing.
 ///
 /// Fails if the masters cannot be reached, or if `--sacrifice` or `--canaries` names a minion that
 /// is not available.
@@ -129,6 +129,7 @@ async fn prepare(
     global: &GlobalOptions,
     entropy: Arc<dyn Entropy>,
 ) -> Result<PreparedDrill, CliError> {
+    // A random seed has 52 bits, so that it is exact as a JSON number.
     let seed = arguments.seed.unwrap_or_else(|| u64::from_be_bytes(draw(&*entropy)) >> 12);
     let servers = global.servers()?;
     let token = servers.iter().find_map(|server| server.token()).cloned();
@@ -136,16 +137,16 @@ async fn prepare(
     // Find out which masters respond, whether drills are allowed, and whether another drill is
     // running.
     let Discovery { clients, status } = MasterClients::discover(servers, token, entropy).await?;
-    let mut scene = ClusterFacts::from_status(&status);
+    let mut facts = ClusterFacts::from_status(&status);
     let mut digest = String::new();
     for name in clients.names() {
         if let Ok(view) = clients.view(&name).await {
-            scene.drills_allowed |= view.allowed;
+            facts.drills_allowed |= view.allowed;
             digest = view.digest;
             if let Some(lease) = view.lease {
-                scene.running_drill = Some(format!("{} ({}), at {name}", lease.drill, lease.title));
+                facts.running_drill = Some(format!("{} ({}), at {name}", lease.drill, lease.title));
             }
-            scene.api_reachable.insert(name);
+            facts.api_reachable.insert(name);
         }
     }
 
@@ -158,19 +159,20 @@ async fn prepare(
         .map(|minion| minion.id.to_string())
         .collect();
 
-    scene.sacrifice = arguments
+    facts.sacrifice = arguments
         .sacrifice
         .clone()
         .filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
-    if let (Some(name), None) = (&arguments.sacrifice, &scene.sacrifice) {
+    if let (Some(name), None) = (&arguments.sacrifice, &facts.sacrifice) {
         return Err(CliError::Usage(format!(
             "--sacrifice {name}: no minion of this name is accepted"
         )));
     }
 
+    // The canaries run the test jobs. The floor is the minimum of voters that must stay available.
     let canaries = choose_canaries(&scenario, arguments, connected, seed)?;
-    let plan = plan(&scenario, &scene);
-    let floor = VoterFloor::for_scenario(&scenario, &scene);
+    let plan = plan(&scenario, &facts);
+    let floor = VoterFloor::for_scenario(&scenario, &facts);
 
     // Get a forecast if the plan takes masters offline. The drill can run without it.
     let forecast = if plan.offline.is_empty() {
@@ -207,11 +209,11 @@ async fn prepare(
     })
 }
 
-/// Returns the canaries, which are the minions that run test jobs during the drill.
+/// Returns the canaries, which are the minions that run test jobs while faults are injected.
 ///
 /// Uses the minions named by `--canaries` if there are any. Otherwise chooses from `connected`
-/// pseudo-randomly by `seed`, and never chooses the `--sacrifice` minion. Fails with `Usage` if a
-/// named minion is not connected.
+/// pseudo-randomly by `seed`, but never the `--sacrifice` minion, whose key the scenario may
+/// revoke. Fails with `Usage` if a named minion is not connected.
 fn choose_canaries(
     scenario: &Scenario,
     arguments: &RunArguments,
@@ -282,8 +284,8 @@ fn confirm_cluster_id(
     Err(CliError::Usage(format!("this is the cluster {cluster}, not {given:?}: nothing was done")))
 }
 
-/// Runs a prepared drill, judges its outcome, and stores and prints the report. Returns the exit
-/// code of the verdict.
+/// Runs a prepared drill (a fault injection test), judges its outcome, and stores and prints the
+/// report. Returns the exit code of the verdict.
 ///
 /// `sacrifice` is the minion whose key the scenario may revoke, and `reports` is the local
 /// directory for reports.
@@ -297,7 +299,7 @@ async fn run_drill(
 ) -> Result<u8, CliError> {
     let id: String = draw::<8>(&*entropy).iter().map(|byte| format!("{byte:02x}")).collect();
     let wall_us = clock.wall_unix_micros();
-    let conduct = DrillRunner {
+    let runner = DrillRunner {
         clients: prepared.clients.clone(),
         drill: id.clone(),
         scenario: prepared.scenario.clone(),
@@ -316,15 +318,15 @@ async fn run_drill(
     // From here on, a signal only aborts the drill. The program does not exit before all faults are
     // undone.
     let signal_task = tokio::spawn(cancel_on_signal(termination_signal(), interrupted.clone()));
-    conduct.begin().await?;
+    runner.begin().await?;
     let mut narrator = Narrator::new();
-    let mut outcome = conduct.run(interrupted, &mut narrator).await;
+    let mut outcome = runner.run(interrupted, &mut narrator).await;
     narrator.finish();
 
     // Collect the results of the test jobs. Stderr may be closed, which must not prevent the
     // report.
     let _ = screen.note("reading what became of every job …");
-    conduct.tally(&mut outcome).await;
+    runner.tally(&mut outcome).await;
     signal_task.abort();
     let DrillOutcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
@@ -373,11 +375,11 @@ async fn run_drill(
 /// directory.
 async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Screen) {
     let path = format!("/v1/drills/{}", report.name());
-    let brief = report.summary_json();
+    let summary = report.summary_json();
     for name in clients.names() {
         let mut client = clients.client(&name);
         if let Err(error) =
-            with_request_timeout(REQUEST_TIMEOUT, client.post::<_, ReportSummary>(&path, &brief))
+            with_request_timeout(REQUEST_TIMEOUT, client.post::<_, ReportSummary>(&path, &summary))
                 .await
         {
             // Stderr may be closed.
@@ -386,8 +388,8 @@ async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Sc
     }
 }
 
-/// Writes the report and the drill's notes into the directory `reports`, and prints the report.
-/// Returns the exit code of the verdict.
+/// Writes the report of a drill (a fault injection test) and its raw observations, `notes`, into
+/// the directory `reports`, and prints the report. Returns the exit code of the verdict.
 fn save_and_show_report(
     report: &Report,
     notes: &[Note],
@@ -415,7 +417,7 @@ fn format_start_time(wall_us: u64) -> String {
 }
 
 /// Cancels `interrupted` on Ctrl-C, a terminal hang-up or a termination signal, and prints that the
-/// faults will be undone first.
+/// injected faults will be undone before the program exits.
 ///
 /// Keeps handling further signals until the task is aborted.
 async fn cancel_on_signal(mut signal: TerminationSignal, interrupted: CancellationToken) {

@@ -37,12 +37,13 @@ pub struct ScheduleArguments {
     pub write: Option<PathBuf>,
 }
 
-/// Prints the service and timer units, or writes them into the `--write` directory. Returns the
-/// exit code 0.
+/// Prints the systemd service and timer units that run a fault injection scenario on a schedule, or
+/// writes them into the `--write` directory. Returns the exit code 0.
 ///
 /// Fails if the scenario cannot be loaded or has a relative path, an argument contains a character
 /// that is special in a unit file, or a unit cannot be written.
 pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<u8, CliError> {
+    // A timer runs in another working directory, so a scenario file needs an absolute path.
     if arguments.scenario.contains('/') && !arguments.scenario.starts_with('/') {
         return Err(CliError::Usage(format!(
             "{}: a timer runs elsewhere, name the file absolutely",
@@ -100,8 +101,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
     Ok(0)
 }
 
-/// Returns the text of the systemd service unit that runs the drill once. `title` is the scenario's
-/// title.
+/// Returns the text of the systemd service unit that runs a fault injection scenario once. `title`
+/// is the scenario's title.
 fn service_unit(arguments: &ScheduleArguments, title: &str) -> String {
     let servers = arguments
         .servers

@@ -132,6 +132,8 @@ impl EnvironmentOptions {
 /// output cannot be written.
 pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, CliError> {
     let strip_scheme = |path: String| path.strip_prefix("salt://").unwrap_or(&path).to_owned();
+
+    // In each subcommand, `which` selects the tree and environment, and `at` a revision.
     match command {
         FilesCommand::Push(arguments) => {
             let pushed = push::run(arguments, session).await?;
@@ -202,8 +204,8 @@ pub(crate) async fn fetch_environments(
     get_files_resource("environments", "", session).await
 }
 
-/// Makes a master reread its file sources, and prints each problem as an error. Returns whether
-/// there were no problems.
+/// Makes a master reread the sources of its state and pillar files, such as directories and Git
+/// remotes, and prints each problem as an error. Returns whether there were no problems.
 ///
 /// Fails if a request fails or output cannot be written.
 pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliError> {
@@ -217,8 +219,8 @@ pub(crate) async fn update_sources(session: &mut Session) -> Result<bool, CliErr
     Ok(problems.is_empty())
 }
 
-/// Fetches the list of the files that the query string `parameters` selects, in the revision `at`
-/// or else in the current revision.
+/// Fetches the list of the files that the query string `parameters` selects, in the commit `at` of
+/// the file tree, or else in its current commit.
 ///
 /// Fails if a request fails.
 pub(crate) async fn list_files(
@@ -236,10 +238,10 @@ pub(crate) async fn list_files(
     .await
 }
 
-/// Returns `revision` if it is given, and otherwise fetches the current revision of the environment
-/// that the query string `parameters` selects.
+/// Returns `revision`, a commit id of a file tree, if it is given. Otherwise fetches the current
+/// commit id of the environment that the query string `parameters` selects.
 ///
-/// Callers use the result for all pages of a listing, so that the pages come from one revision.
+/// Callers use the result for all pages of a listing, so that the pages come from one commit.
 async fn resolve_revision(
     parameters: &str,
     revision: Option<String>,
@@ -302,7 +304,7 @@ async fn print_file(parameters: &str, session: &mut Session) -> Result<(), CliEr
     }
 }
 
-/// Prints the warnings and the result of a push or a removal.
+/// Prints the warnings and the result of pushing files to an environment or removing them from it.
 fn show_push_result(pushed: &PushResult, session: &mut Session) -> Result<(), CliError> {
     for warning in &pushed.warnings {
         session.screen.warn(&sanitize(warning))?;

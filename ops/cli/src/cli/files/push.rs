@@ -16,10 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::io::SyncIoBridge;
 
-/// The maximum number of object ids in one offer, so that their JSON fits into a request body.
+/// The maximum number of Git object ids in one request that asks a master which objects it lacks,
+/// so that their JSON fits into the request body.
 const OFFERED_MAX: usize = 20_000;
 
-/// The size of the buffers between the thread that reads the objects and the upload, in bytes.
+/// The size of the buffers between the thread that reads Git objects from disk and their upload, in
+/// bytes.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// The arguments of `saltern files push`.
@@ -49,11 +51,11 @@ struct PreparedPush {
     subject: String,
 }
 
-/// Pushes a directory as a new revision and returns the master's result. After a transient failure,
-/// retries at each of the other masters.
+/// Pushes a directory to the masters as a new revision of an environment's files, and returns the
+/// result. After a transient failure, retries at each of the other masters.
 ///
-/// Fails with `Input` if the directory is empty or unreadable or has a forbidden link, and with a
-/// client error if no master accepts the push.
+/// Fails with `Input` if the directory is empty or unreadable or has a symbolic link to a forbidden
+/// target, and with a client error if no master accepts the push.
 pub(super) async fn run(
     arguments: PushArguments,
     session: &mut Session,
@@ -102,8 +104,8 @@ pub(super) async fn run(
 }
 
 impl PreparedPush {
-    /// Offers the ids of all objects to a master. Returns the ids that the master lacks, and the
-    /// revision that the push would replace.
+    /// Sends the ids of all of the directory's Git objects to a master. Returns the ids that the
+    /// master lacks, and the commit that the push would replace.
     async fn offer(&self, session: &mut Session) -> Result<PushNeeds, CliError> {
         let mut needs = PushNeeds { missing: Vec::new(), replaces: None };
         for ids in self.hashed.ids().chunks(OFFERED_MAX) {
@@ -124,8 +126,8 @@ impl PreparedPush {
         Ok(needs)
     }
 
-    /// Uploads the `missing` objects and requests a new revision that replaces the revision
-    /// `replaces`.
+    /// Uploads the `missing` Git objects and requests a new commit of the environment's files,
+    /// which replaces the commit `replaces`.
     ///
     /// Fails with `Input` if reading the directory was refused, and otherwise with the error of the
     /// upload.

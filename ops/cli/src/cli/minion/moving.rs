@@ -22,11 +22,11 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The interval between two polls of the minions that are still moving.
+/// The interval between two polls of the minions that are still moving to another master.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The total time for which moving minions are polled. It covers the longest move, plus the time
-/// for the masters to inform each other.
+/// The total time for which minions that are moving to another master are polled. It covers the
+/// longest move, plus the time for the masters to inform each other.
 const POLL_DURATION: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 
 /// Moves the minions that match `patterns` (ids or globs) to the master `to`, or each to a master
@@ -67,7 +67,8 @@ pub(super) async fn run(
             .collect();
         let request = MoveRequest { minions: from.clone(), to: to.clone(), ask: true };
 
-        // Request the moves, then poll the minions that have not arrived yet.
+        // Request the moves, then poll the minions that have not arrived yet. With `ask: false`, a
+        // request only reports where the minions are.
         let started = session.client.post("/v1/moves", &request).await?;
         let mut pending = report.record(session.unwrap_response(started)?, &from);
         let mut polls_left = POLL_DURATION.as_millis() / POLL_INTERVAL.as_millis();
@@ -113,8 +114,8 @@ fn select_minions<'a>(
         .collect())
 }
 
-/// Returns the report entry for a minion that was told to move but did not arrive in time. `from`
-/// maps each minion to its original master.
+/// Returns the report entry for a minion that was told to move to another master but did not arrive
+/// in time. `from` maps each minion to its original master.
 fn timed_out(minion: MinionId, from: &BTreeMap<MinionId, String>) -> UnmovedMinion {
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
@@ -257,9 +258,10 @@ mod tests {
     #[test]
     fn patterns_select_minions_and_an_unmatched_pattern_fails() {
         let minions = ["db-1", "web-1", "web-2"].map(view);
-        let chosen = |wanted: &[&str]| {
-            let wanted: Vec<String> = wanted.iter().map(|pattern| (*pattern).to_owned()).collect();
-            select_minions(&minions, &wanted)
+        let chosen = |patterns: &[&str]| {
+            let patterns: Vec<String> =
+                patterns.iter().map(|pattern| (*pattern).to_owned()).collect();
+            select_minions(&minions, &patterns)
                 .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&["web-*", "web-1"]).expect("two"), ["web-1", "web-2"], "each once");

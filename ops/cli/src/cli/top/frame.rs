@@ -17,7 +17,8 @@ pub struct TopView {
     pub status: ClusterStatus,
     /// The name of the master that responded.
     pub master: String,
-    /// The age of the response in milliseconds, if the master has no quorum.
+    /// How stale the data is in milliseconds, if the responding master has no quorum and answered
+    /// from its local copy. `None` if the data is current.
     pub stale_ms: Option<u64>,
     /// The cluster time of the response.
     pub as_of: LogicalTime,
@@ -32,8 +33,8 @@ pub struct TopView {
 pub struct JobRate {
     /// The number of jobs that were opened in the window.
     pub jobs: usize,
-    /// The length of the window in seconds. It is shortened if the job list does not reach back far
-    /// enough.
+    /// The length of the window in seconds: 10, or less if the fetched list of jobs does not reach
+    /// back that far.
     pub seconds: f64,
 }
 
@@ -155,11 +156,11 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
     let TopView { status, master, stale_ms, rate, active, .. } = view;
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
     let tolerance_color = if status.failure_tolerance > 0 { TEXT } else { BAD };
-    let first = Line::default()
+    let title_line = Line::default()
         .add(HEAD, "saltern top")
         .plain(&format!("  {}  as seen by {master}", view.as_of));
 
-    let second = Line::default()
+    let quorum_line = Line::default()
         .plain("quorum ")
         .add(color, quorum)
         .plain("  failure tolerance ")
@@ -174,7 +175,7 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
     let partial_coverage = status.coverage.filter(|coverage| !coverage.is_complete());
     let partial_coverage =
         partial_coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
-    let third = Line::default().plain(&format!(
+    let counts_line = Line::default().plain(&format!(
         "minions {} of {} connected{partial_coverage}   jobs/s {:.1}   open jobs {}   listed {}",
         status.minions_connected,
         status.minions_accepted,
@@ -183,7 +184,7 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
         active.len()
     ));
 
-    let mut lines = vec![first, second, third];
+    let mut lines = vec![title_line, quorum_line, counts_line];
     if let Some(stale_ms) = stale_ms {
         lines.push(
             Line::default().add(WARN, &format!("no quorum: this is {} s old", stale_ms / 1_000)),
@@ -211,9 +212,7 @@ fn master_lines(status: &ClusterStatus) -> Vec<Line> {
         "MASTER", "ROLE", "REGION", "MINIONS", "LAG", "RTT P50", "RTT P99", "VERSION"
     );
     let mut lines = vec![Line::default().add(HEAD, &heading)];
-    lines.extend(
-        status.members.iter().map(|member| self::master_line(member, name_width, region_width)),
-    );
+    lines.extend(status.members.iter().map(|member| master_line(member, name_width, region_width)));
     lines
 }
 
@@ -369,13 +368,13 @@ mod tests {
     #[test]
     fn frame_fits_any_screen_size() {
         for (width, height) in [(80, 24), (200, 50), (20, 5), (1, 1), (10, 2)] {
-            let mut sight = sample_view();
-            sight.stale_ms = Some(9_000);
-            sight.active = (0..60)
+            let mut view = sample_view();
+            view.stale_ms = Some(9_000);
+            view.active = (0..60)
                 .map(|second| job(second, "module.with_a_very_long_name_of_a_function"))
                 .collect();
             let lines =
-                frame(&sight, Some("no master"), Duration::from_secs(3), (width, height), &mut 0);
+                frame(&view, Some("no master"), Duration::from_secs(3), (width, height), &mut 0);
             assert_eq!(lines.len(), height);
             assert!(
                 lines.iter().all(|line| style::strip_colors(line).chars().count() <= width),
@@ -386,10 +385,10 @@ mod tests {
 
     #[test]
     fn scrolling_ends_at_the_last_job() {
-        let mut sight = sample_view();
-        sight.active = (0..60).map(|second| job(second, "test.ping")).collect();
+        let mut view = sample_view();
+        view.active = (0..60).map(|second| job(second, "test.ping")).collect();
         let mut scrolled = 1_000;
-        let lines = plain_lines(&sight, (120, 24), &mut scrolled);
+        let lines = plain_lines(&view, (120, 24), &mut scrolled);
         assert!(
             scrolled < 60 && lines.iter().any(|line| line.starts_with("20261123000659290107")),
             "{scrolled} {lines:?}"

@@ -85,6 +85,8 @@ async fn refresh_loop(arguments: TopArguments, session: &mut Session) -> Result<
                 Some(Key::Refresh) => break,
                 Some(Key::Up) => scrolled = scrolled.saturating_sub(1),
                 Some(Key::Down) => scrolled = scrolled.saturating_add(1),
+                // No key was pressed. Redraw after a resize, and otherwise wait until the refresh
+                // is due.
                 None if terminal.size() != (width, height) => {}
                 None if clock.monotonic() < next_refresh => {
                     sleep(KEY_POLL_INTERVAL).await;

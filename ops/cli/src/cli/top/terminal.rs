@@ -52,6 +52,8 @@ impl Terminal {
         // Create the guard before writing, so that a failed write still restores the settings.
         let terminal = Self { original_settings: before, colors };
         let mut out = io::stdout().lock();
+
+        // Switch to the alternate screen, hide the cursor and clear the screen.
         out.write_all(b"\x1b[?1049h\x1b[?25l\x1b[2J")?;
         out.flush()?;
         Ok(terminal)

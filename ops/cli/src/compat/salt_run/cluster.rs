@@ -1,4 +1,5 @@
-//! The `cluster.*` runners, which describe the masters with the keys of Salt's cluster runner.
+//! The `cluster.*` runners, which describe the masters with the same field names as Salt's cluster
+//! runner.
 
 use super::RunnerArguments;
 use crate::cli::{CliError, Session};

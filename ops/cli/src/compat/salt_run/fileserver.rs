@@ -24,6 +24,7 @@ pub(super) async fn run(
 
     arguments.reject_unused()?;
     let value = match verb {
+        // The exit code is 1 if a source could not be updated.
         "update" => {
             return files::update_sources(session)
                 .await
@@ -44,7 +45,8 @@ pub(super) async fn run(
             list_paths(&saltenv, |file| Tree::default().to_object().id() == Ok(file.id), session)
                 .await?
         }
-        // `symlink_list` is always empty, because a revision of files contains no symbolic links.
+        // `symlink_list` is always empty, because symbolic links are resolved before files are
+        // stored.
         _ => Map::new().into(),
     };
 

@@ -1,4 +1,4 @@
-//! The `jobs.*` runners, which show the cluster's stored jobs with the keys that Salt uses.
+//! The `jobs.*` runners, which show the cluster's stored jobs with the field names that Salt uses.
 
 use super::RunnerArguments;
 use crate::cli::job::start_time;
@@ -41,7 +41,10 @@ pub async fn run(
             let function = arguments.take("function");
             arguments.reject_unused()?;
             let filter = JobFilter { function, ..JobFilter::default() };
-            match lookup::fetch_jobs(&filter, |_| true, 1, session).await?.jobs.first() {
+
+            // Jobs are listed newest first, so one is enough.
+            let limit = 1;
+            match lookup::fetch_jobs(&filter, |_| true, limit, session).await?.jobs.first() {
                 Some(job) => {
                     Ok((job_details_by_jid(&lookup::fetch_job(job.jid, session).await?), 0))
                 }
@@ -62,6 +65,7 @@ pub async fn run(
                 ),
                 "exit_success" => (successes(&view), 0),
                 "print_job" => (job_details_by_jid(&view), 0),
+                // The remaining runner is `list_job`.
                 _ => (job_details(&view), 0),
             })
         }
@@ -107,12 +111,13 @@ async fn list(mut arguments: RunnerArguments, session: &mut Session) -> Result<V
         until: take_time("end_time")?,
         ..JobFilter::default()
     };
-    let function = take_search_filter(&mut arguments, "search_function");
-    let target = take_search_filter(&mut arguments, "search_target");
+    let matches_function = take_search_filter(&mut arguments, "search_function");
+    let matches_target = take_search_filter(&mut arguments, "search_target");
     arguments.reject_unused()?;
 
+    // A list target matches if any of its minion ids does.
     let is_match = |job: &JobSummary| {
-        function(&job.function) && list_items(&job.target.expression).any(&target)
+        matches_function(&job.function) && list_items(&job.target.expression).any(&matches_target)
     };
     let jobs = lookup::fetch_jobs(&filter, is_match, count.min(JOBS_MAX), session).await?.jobs;
     if jobs.len() == JOBS_MAX {
@@ -132,7 +137,7 @@ fn summary_fields(job: &JobSummary) -> Map {
         arguments.push(Value::Object(job.keywords.clone()));
     }
 
-    let headings = json!({
+    let fields = json!({
         "Function": job.function,
         "Arguments": arguments,
         "Target": target::to_salt_value(&job.target),
@@ -140,7 +145,7 @@ fn summary_fields(job: &JobSummary) -> Map {
         "User": job.user,
         "StartTime": start_time(job.opened),
     });
-    if let Value::Object(map) = headings { map } else { Map::new() }
+    if let Value::Object(map) = fields { map } else { Map::new() }
 }
 
 /// Builds the result of `jobs.active`: for each unfinished job, the minions that have returned and
@@ -158,18 +163,18 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
     let mut jobs_by_jid = Map::new();
     for job in page.jobs.iter().take(ACTIVE_MAX).rev() {
         let view = lookup::fetch_job(job.jid, session).await?;
-        let mut headings = summary_fields(job);
+        let mut fields = summary_fields(job);
         let running = view.missing.iter().filter(|missing| missing.state == Progress::Accepted);
 
         // Salt shows a process id for each minion. The masters do not have it, so it is null.
         let running: Vec<Value> =
             running.map(|missing| json!({ (missing.minion.as_str()): null })).collect();
-        headings.insert(
+        fields.insert(
             "Returned".into(),
             view.returns.keys().map(|minion| Value::from(minion.as_str())).collect(),
         );
-        headings.insert("Running".into(), running.into());
-        jobs_by_jid.insert(job.jid.to_string(), headings.into());
+        fields.insert("Running".into(), running.into());
+        jobs_by_jid.insert(job.jid.to_string(), fields.into());
     }
 
     Ok(jobs_by_jid.into())

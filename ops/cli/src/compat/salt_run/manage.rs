@@ -56,6 +56,7 @@ pub async fn run(
         "status" => json!({ "up": up, "down": down }),
         "versions" => versions(&minions),
         "up" | "present" | "alived" | "joined" | "list_state" => json!(up),
+        // The remaining runners are `down` and its synonyms.
         _ => json!(down),
     };
 
@@ -124,6 +125,8 @@ pub async fn mine(
     let response = session.client.get("/v1/mine", &parameters).await?;
 
     let entries: Vec<MineEntry> = session.unwrap_response(response)?;
+
+    // Report the minion ids in the target that match no minion. That also gives the exit code.
     let code = lookup::report_unmatched(
         &lookup::find_unmatched_ids(&typed_target, session).await?,
         session,

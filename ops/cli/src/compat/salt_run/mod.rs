@@ -206,16 +206,18 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         Some(("manage", verb)) => manage::run(verb, runner_arguments, session).await?,
         Some(("mine", _)) => manage::mine(runner_arguments, session).await?,
         Some(("pillar", _)) => pillar::show(runner_arguments, session).await?,
+        // Only the `jobs` module is left.
         Some((_, verb)) => jobs::run(verb, runner_arguments, session).await?,
+        // Not reached, because every name in `RUNNERS` contains a dot.
         None => (Value::Null, 0),
     };
 
     // Like Salt's `nested` outputter, print nothing at all for an empty result.
-    let form = arguments.common.form();
+    let output_format = arguments.common.form();
     let empty =
         value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);
-    if !(empty && form.outputter == super::form::Outputter::Nested) {
-        session.screen.write_data(&form.value(&value))?;
+    if !(empty && output_format.outputter == super::form::Outputter::Nested) {
+        session.screen.write_data(&output_format.value(&value))?;
     }
 
     Ok(code)

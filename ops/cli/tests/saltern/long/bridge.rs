@@ -22,11 +22,18 @@ fn salt_python_for_version(version: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
-/// Returns the minion settings that enable the bridge to stock Salt.
+/// Returns the minion settings that enable the bridge, which runs a state tree's Python code in
+/// stock Salt.
 fn bridge_settings() -> String {
     format!("salt_bridge: true\nsalt_python: {}\n", salt_python())
 }
 
+/// Applies a state tree with custom Python code, first with stock Salt and then with Saltern, and
+/// compares the results. Saltern runs that code through the Salt bridge, which hands it to an
+/// installed Salt.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output. The
+/// tree writes its files to `out`.
 #[test]
 fn a_tree_with_python_makes_the_same_files_as_under_salt() {
     let sandbox = MinionSandbox::new(&bridge_settings(), PYTHON_TREE);
@@ -121,10 +128,14 @@ fn pydsl_makes_the_same_files_as_under_salt() {
     assert_eq!(
         values_of(&saltern_states, "__id__"),
         values_of(&dry_run, "__id__"),
-        "a plan finds its states again"
+        "state IDs must be the same in the dry run and the real run"
     );
 }
 
+/// Checks that a custom Python state that crashes, hangs or floods its output fails alone, and the
+/// run goes on. Such states run through the Salt bridge, a child process with stock Salt.
+///
+/// The number passed to `run_states` and `assert_shell` is the expected exit code.
 #[test]
 fn misbehaving_module_fails_only_its_own_state() {
     let settings =
@@ -172,17 +183,19 @@ fn misbehaving_module_fails_only_its_own_state() {
         );
     }
 
+    // The last state follows the twelve pairs.
     assert_eq!(
         states[24]["comment"], "called",
-        "its function outlives the Python that rendered it"
+        "a function defined during rendering must still work after Python has restarted"
     );
     assert!(
         json!(states).to_string().len() < 1 << 20,
-        "the return of the run has room for all states"
+        "the run's return must stay below 1 MiB despite the flood of output"
     );
 
     // No Python process or temporary file may remain, even if the minion is killed during a hanging
-    // state.
+    // state. The script waits until each process in the file `pids` is gone (`soon` retries a
+    // command). Its `rmdir` fails unless `tmp` is empty.
     let check_cleanup = "gone() { ! grep -qs . /proc/$1/cmdline; }
         for pid in $(cat pids); do soon gone $pid; done; rmdir tmp; mkdir tmp; rm pids";
     sandbox.assert_shell(check_cleanup, 0, &[]);
@@ -194,6 +207,7 @@ fn misbehaving_module_fails_only_its_own_state() {
 
 #[test]
 fn daemon_started_by_a_module_survives_a_later_python_exit() {
+    // The `starts` state spawns a daemon, and `vanishes` then makes Python exit with status 4.
     let sandbox = MinionSandbox::new(&bridge_settings(), include_str!("../../trees/unruly.txt"));
     sandbox.assert_shell(
         "salt-call state.apply unruly pillar='{deeds: [starts, vanishes]}'",
@@ -203,8 +217,13 @@ fn daemon_started_by_a_module_survives_a_later_python_exit() {
     sandbox.assert_shell("grep -c sleep /proc/$(cat daemon)/cmdline && kill $(cat daemon)", 0, &[]);
 }
 
+/// Checks the two ways of comparing Saltern with stock Salt before a migration. `saltern assess`
+/// compares how they render a tree. Shadow mode compares their dry runs on a host.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
 fn differences_from_salt_are_found_offline_and_on_the_host() {
+    // Each `-- PATH` line begins a file. `TMP` stands for the sandbox's directory.
     let files = "
 -- salt/top.sls
 base: {'*': [same, other]}
@@ -267,6 +286,8 @@ old";
     sandbox.assert_shell("grep old a; test ! -e b", 0, &[]);
 }
 
+/// Checks custom grains, modules and an external pillar on a real cluster. They run through the
+/// Salt bridge, which hands Python code to an installed stock Salt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyhow::Result<()> {
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
@@ -278,7 +299,8 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
         salt_python()
     );
 
-    // Start a cluster whose master and minions all have the bridge enabled.
+    // Start a cluster whose master and minions all have the bridge enabled, which runs the tree's
+    // Python code in stock Salt.
     let dir = tempfile::tempdir()?;
     let plan = FleetPlan {
         masters: 1,
@@ -323,7 +345,8 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
 
     check_plan_with_bridged_states(&check);
 
-    // In shadow mode, commands are refused, and only minion-2 differs from its stock Salt.
+    // In shadow mode a minion only compares its dry runs with stock Salt's, so commands are
+    // refused. Only minion-2 differs from its stock Salt.
     restart_minions_in_shadow_mode(&sandbox, &mut cluster)?;
     check("soon saltern run '*' test.ping; run cmd.run true", 1, &["this minion only looks"]);
     let summary = check("saltern run -t 300 '*' state.shadow owner --summary", 1, &[]);
@@ -335,12 +358,14 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
         "{summary}"
     );
 
+    // Shadow mode must have left the file unchanged.
     check("grep -x native out/native", 0, &[]);
     Ok(())
 }
 
-/// Checks that `saltern plan` and `saltern apply` also cover states that run through the bridge.
-/// `check` runs a shell line and asserts its exit code and parts of its output.
+/// Checks that `saltern plan` and `saltern apply` also cover states that are written in Python and
+/// therefore run in stock Salt (through the bridge). `check` runs a shell line and asserts its exit
+/// code and parts of its output.
 fn check_plan_with_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String) {
     let plan = "saltern plan -t 300 minion-1 planned 2>&1 | tee plan";
     check(
@@ -365,8 +390,9 @@ fn check_plan_with_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String)
     check(plan, 0, &["intended: shelf.filled TMP/out/steady", "drift: shelf.counted"]);
 }
 
-/// Restarts both minions in shadow mode, each with its own stock Salt configuration. The second
-/// minion's Salt gets a pillar that differs from the one on the Saltern master.
+/// Restarts both minions in shadow mode, in which they change nothing and only compare their dry
+/// runs with stock Salt's. Each gets its own stock Salt configuration. The second minion's Salt
+/// gets a pillar that differs from the one on the Saltern master.
 fn restart_minions_in_shadow_mode(
     sandbox: &MinionSandbox,
     cluster: &mut Cluster,

@@ -7,11 +7,17 @@ pub mod sandbox;
 use sandbox::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
 
+/// Checks that a tree with custom Python fails before its first state unless the Salt bridge, which
+/// hands such code to an installed Salt, is enabled and works.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output. Exit
+/// code 78 is a configuration error.
 #[test]
 fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
 
-    // With the bridge off, every use of Python is reported with its file and line.
+    // With the bridge to stock Salt's Python off, every use of Python is reported with its file and
+    // line, and the command exits with 1.
     let renderers = [
         "python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`",
         "objects.sls:1",
@@ -95,8 +101,12 @@ def ping(): pass";
     );
 }
 
+/// Checks that indirect uses of Python are found while the Salt bridge (which hands Python code to
+/// an installed Salt) is off: in templates, `unless` conditions, `module.run` and source URLs.
 #[test]
 fn bridge_is_required_for_templates_conditions_and_sources_too() {
+    // Each `-- PATH` line begins a file. The custom `_modules/test.py` overrides the built-in
+    // `test.ping`, so that function needs Python too.
     let files = "
 -- salt/a.sls
 TMP/first: file.directory
@@ -130,6 +140,11 @@ def ping(): pass";
     sandbox.assert_shell("test ! -e first", 0, &[]);
 }
 
+/// Checks `saltern assess`, which tells whether a Salt tree can move to Saltern. A tree may need
+/// the bridge, which hands Python code to an installed Salt, or shadow mode, which compares dry
+/// runs with Salt's on a host.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
 fn assess_lists_every_finding_and_ends_with_a_verdict() {
     let sandbox = MinionSandbox::new("", PYTHON_TREE);
@@ -197,15 +212,21 @@ b: {module.run: [publish.publish: []]}
     ];
     sandbox.assert_shell("saltern assess daemons", 1, &expected);
 
-    // Invalid input has its own exit codes, and no assessment ran or wrote anything.
+    // Invalid input has its own exit codes (64: bad argument, 2: nothing to assess, 66: missing
+    // file), and no assessment ran or wrote anything.
     sandbox.assert_shell("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
     sandbox.assert_shell("saltern assess tmp", 2, &["the tree has no SLS"]);
     sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
     sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
 }
 
+/// Checks that `saltern assess`, which tells whether a Salt tree can move to Saltern, is safe on an
+/// untrusted tree and names the parts that it could not check.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
 fn assess_runs_no_program_from_the_tree_and_reports_what_it_could_not_check() {
+    // Each `-- PATH` line begins a file. `hostile/pip` would create the file `ran` if it were run.
     let files = "
 -- hostile/a.sls
 {{ salt['pip.list'](bin_env='TMP/hostile/pip') }}
@@ -282,8 +303,13 @@ fn start_initially_unready_server() -> u16 {
     port
 }
 
+/// Checks `saltern state test`, which runs the `.test.yaml` file next to an SLS. Such a file says
+/// what must be rendered, that a second apply changes nothing, and what must hold afterwards.
+///
+/// `assert_shell` takes a shell line, its expected exit code and parts of its expected output.
 #[test]
 fn state_tests_report_passes_and_failures() {
+    // Each `-- PATH` line begins a file. `TMP` stands for the sandbox's directory.
     let files = "
 -- salt/good/init.sls
 conf: {file.managed: [name: TMP/conf, contents: '{{ grains.os }} {{ pillar.port }}']}

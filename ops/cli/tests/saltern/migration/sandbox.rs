@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// A state tree that uses custom Python modules and renderers, as an archive for `Sandbox::write`.
-/// A state tree that uses custom Python modules and renderers, in the format that `write` takes.
+/// A state tree that uses custom Python modules and renderers. It is one text in which a line
+/// `-- PATH` begins each file, as [`MinionSandbox::write`] expects.
 pub const PYTHON_TREE: &str = include_str!("../../trees/python.txt");
 
 /// The minion settings that Saltern and stock Salt share: the id, and local file and pillar roots.
@@ -21,9 +21,9 @@ const COMMON_SETTINGS: &str = "id: web-1\n\
 pub struct MinionSandbox(tempfile::TempDir);
 
 impl MinionSandbox {
-    /// Creates a sandbox that contains `files` (in the format that `write` takes) and a
-    /// `minion.yaml` with the extra `settings`. The subdirectory `stock/` configures a stock Salt
-    /// minion with the same trees.
+    /// Creates a sandbox that contains `files` (a text in which a line `-- PATH` begins each file)
+    /// and a `minion.yaml` with the extra `settings`. The subdirectory `stock/` configures a stock
+    /// Salt minion with the same trees.
     pub fn new(settings: &str, files: &str) -> Self {
         let sandbox = Self(tempfile::tempdir().expect("a directory"));
         sandbox
@@ -52,7 +52,7 @@ impl MinionSandbox {
         for file in files.replace("TMP", &self.path().to_string_lossy()).split("\n-- ").skip(1) {
             let (name, text) = file.split_once('\n').unwrap_or((file, ""));
             let path = self.path().join(name);
-            fs::create_dir_all(path.parent().expect("below")).expect("made");
+            fs::create_dir_all(path.parent().expect("a parent directory")).expect("created");
             fs::write(path, format!("{}\n", text.trim_end())).expect("written");
         }
     }

@@ -47,6 +47,9 @@ fn job_body(extra_fields: &str) -> String {
 
 /// Returns invalid requests for many API routes, each with the error that it must produce. `jid` is
 /// the id of an existing job.
+///
+/// A case is the request line, extra headers, the body, and the expected (HTTP status, error code,
+/// part of the message).
 fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
     const INVALID: u16 = 400;
     let no_body = String::new;
@@ -259,8 +262,8 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
     ]
 }
 
-/// Returns the JSON body of a request that selects keys by `selector`, such as `glob` or
-/// `fingerprint`.
+/// Returns the JSON body of a request that selects minion keys. `selector` is the kind of
+/// selection, such as `glob` or `fingerprint`, and `text` is its value.
 fn key_selection_body(selector: &str, text: &str) -> String {
     format!(r#"{{"select": {{"{selector}": "{text}"}}}}"#)
 }
@@ -271,7 +274,8 @@ fn token_body(name: &str, ttl_ms: u64, extra_fields: &str) -> String {
     format!(r#"{{"name": "{name}", "role": "viewer", "ttl_ms": {ttl_ms}{extra_fields}}}"#)
 }
 
-/// Returns the JSON body of a request to move `count` minions to a master that does not exist.
+/// Returns the JSON body of a request to make `count` minions reconnect to a master that does not
+/// exist.
 fn move_body(count: usize) -> String {
     let entries: Vec<String> =
         (0..count).map(|number| format!(r#""minion-{number}": "master-1""#)).collect();
@@ -346,6 +350,7 @@ fn check_port_conflicts(env: &OperatorCluster) -> anyhow::Result<()> {
         (fleet.ports().api, "; choose another api_port or interface"),
         (free_port, "; is another master running, or the port used by another program?"),
     ] {
+        // Bootstrap a data directory for the new master.
         let root_key = data_dir(api_port).with_extension("root");
         let passphrase_file = fleet.root_key_arguments()[3].clone();
         let mut init = std::process::Command::new(&fleet.binaries().master);

@@ -111,7 +111,7 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     run_expecting(env, 0, &["schemas", &dir.display().to_string()])?;
 
     // Create something for every command to show: a job, a backup, an enrolment token, pillar
-    // files, drill reports and a state tree.
+    // files, reports of fault drills and a state tree.
     let job = parse_stdout(&run_expecting(
         env,
         0,
@@ -129,6 +129,8 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
     run_expecting(env, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
     let reports = run_short_drill_twice(env, &dir)?;
+
+    // The state tree has `a.sls`, and an empty `b.sls` with a test. Each `-- PATH` begins a file.
     let sandbox = crate::migration::sandbox::MinionSandbox::new(
         "",
         "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
@@ -225,18 +227,20 @@ fn check_output_schemas(env: &OperatorCluster) -> anyhow::Result<String> {
         let name = schema.file_name().to_string_lossy().into_owned();
         let is_covered =
             commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
-        anyhow::ensure!(is_covered, "no answer was held against {name}");
+        anyhow::ensure!(is_covered, "no command's output was validated against {name}");
     }
 
-    // `--as-of` wraps the document in its revision.
+    // `--as-of` wraps the document in an object with the Raft log index (`revision`) that it
+    // reflects.
     let stamped = parse_stdout(&run_expecting(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
 }
 
-/// Runs a short drill that fills every section of a report, and checks the report against its
-/// schema in `schemas`. The drill runs twice, because only the second report is compared with a
-/// previous one. Returns the directory that holds the reports.
+/// Runs a short drill (a deliberate fault on the cluster) that fills every section of a drill
+/// report, and checks the report against its JSON schema in the directory `schemas`. The drill runs
+/// twice, because only the second report is compared with a previous one. Returns the directory
+/// that holds the reports.
 fn run_short_drill_twice(env: &OperatorCluster, schemas: &Path) -> anyhow::Result<String> {
     let dir = &env.cluster.fleet.masters[0].dir;
     let scenario = dir.join("short.yaml");
@@ -250,6 +254,8 @@ fn run_short_drill_twice(env: &OperatorCluster, schemas: &Path) -> anyhow::Resul
 
     let schema = schemas.join("drill-run.json");
     for round in 0..2 {
+        // `--confirm` names the cluster that may be disturbed, and `--sacrifice` the minion whose
+        // key the drill may revoke for a while.
         let arguments = [
             "--server",
             &servers,
@@ -281,7 +287,8 @@ fn run_short_drill_twice(env: &OperatorCluster, schemas: &Path) -> anyhow::Resul
     Ok(reports)
 }
 
-/// A short drill scenario. Its objectives are generous, because the test does not check timing.
+/// The scenario of a short fault drill, in which a follower crashes and a minion key is revoked.
+/// Its time limits are generous, because the test does not check timing.
 const SHORT_DRILL: &str = "\
 id: short
 title: A follower crashes while a key is revoked
@@ -310,6 +317,7 @@ fn salt(env: &OperatorCluster, arguments: &[&str]) -> anyhow::Result<Output> {
 /// Checks that `salt`, `salt-key`, `salt-run` and `salt-call` print Salt's output and exit codes on
 /// a real cluster.
 fn check_salt_compatible_programs(env: &OperatorCluster) -> anyhow::Result<()> {
+    // Runs a command and returns its stdout. Fails unless it exits with `code`.
     let stdout_of = |arguments: &[&str], code: i32| -> anyhow::Result<String> {
         let output = salt(env, arguments)?;
         if output.status.code() != Some(code) {
@@ -403,7 +411,7 @@ fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
         assert!(text.contains(part), "the bundle has no {part}");
     }
 
-    assert!(!text.contains(".missing"), "something could not be asked");
+    assert!(!text.contains(".missing"), "a part of the bundle could not be fetched");
     assert!(
         !text.contains("name=value") && !text.contains("\"value\""),
         "arguments of jobs are in the bundle"
@@ -416,14 +424,17 @@ fn check_bundle_has_no_secrets(env: &OperatorCluster) -> anyhow::Result<()> {
         secrets_checked += 1;
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let plain = String::from_utf8_lossy(&secret).trim().to_owned();
-        for form in [plain, hex(&secret)] {
-            assert!(form.len() < 16 || !text.contains(&form), "{name} is in the bundle");
+        for encoded_secret in [plain, hex(&secret)] {
+            assert!(
+                encoded_secret.len() < 16 || !text.contains(&encoded_secret),
+                "{name} is in the bundle"
+            );
         }
     }
 
     assert!(
         secrets_checked >= 2,
-        "the secrets of a master are somewhere else: {:?}",
+        "the master's secret files were not found in {:?}",
         master.data()
     );
     Ok(())
@@ -455,6 +466,7 @@ fn check_job_history_of_offline_minion(env: &mut OperatorCluster) -> anyhow::Res
         wait_for_history(env, &jid, &minion, |history| history.contains("\"committed\""))?;
     assert!(after_restart.contains("accepted it, and it ended after"), "{after_restart}");
 
+    // A minion that the job did not target has no history, and the command exits with 2.
     let not_targeted = env.saltern(&["job", "why", &jid, "minion-1"])?;
     assert_eq!(not_targeted.status.code(), Some(2), "{}", describe_output(&not_targeted));
     assert!(
@@ -484,13 +496,14 @@ fn wait_for_history(
     }
 
     bail!(
-        "the history of {jid} on {minion} does not go on: {}",
+        "the history of {jid} on {minion} did not reach the expected step: {}",
         describe_output(&run_expecting(env, 0, &["job", "why", jid, minion])?)
     )
 }
 
 /// Kills master-3 and waits until `saltern doctor` exits with 1 and reports the master as
-/// unresponsive and its ports as unreachable, each with a remedy.
+/// unresponsive and its ports as unreachable, each with a remedy. `jid` is an existing job, which
+/// is looked up first to confirm that the cluster still works.
 fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> anyhow::Result<()> {
     run_expecting(env, 0, &["job", "show", jid])?;
     env.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
@@ -520,7 +533,7 @@ fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> any
     }
 
     bail!(
-        "the doctor does not see it: {}",
+        "`saltern doctor` does not report the dead master: {}",
         describe_output(&env.saltern(&["doctor", "--no-local"])?)
     )
 }

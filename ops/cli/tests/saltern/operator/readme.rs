@@ -10,15 +10,17 @@ use saltern_lab::fleet::binaries::Binaries;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// The line that the script prints before each stage, to separate their output.
+/// The line that the test script prints before each shell block of the quickstart guide, to
+/// separate their output.
 const STAGE_SEPARATOR: &str = "---- stage ----";
 
 /// The maximum number of times that the quickstart's wait loops may call `sleep` before the test
 /// gives up.
 const SLEEPS_MAX: u32 = 180;
 
-/// The expectations for each stage of the quickstart: how the stage begins, and the texts that its
-/// output must contain. The beginning ensures that this list stays in the guide's order.
+/// The expectations for each shell block of the quickstart guide: how the block begins, and the
+/// texts that its output must contain. The beginning ensures that this list stays in the guide's
+/// order.
 const EXPECTED_OUTPUT: [(&str, &[&str]); 9] = [
     ("cargo build", &[]),
     (
@@ -78,8 +80,9 @@ fn isolated_shell() -> Command {
     command
 }
 
-/// Runs all `stages` in one isolated shell and returns its output, with stderr merged into stdout.
-/// The compiled programs are linked into `home`, which serves as Cargo's target directory.
+/// Runs all `stages` (the quickstart guide's shell blocks) in one isolated shell and returns its
+/// output, with stderr merged into stdout. The compiled programs are linked into `home`, which
+/// serves as Cargo's target directory.
 fn run_stages(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     let built = Binaries::find()?;
     let dir = home.join("debug");
@@ -88,7 +91,8 @@ fn run_stages(stages: &[String], home: &Path) -> anyhow::Result<Output> {
         std::os::unix::fs::symlink(program, dir.join(program.file_name().context("a name")?))?;
     }
 
-    // Override `sleep`, so that a wait loop that never succeeds ends the script.
+    // Merge stderr into stdout and bring up the loopback interface. Override `sleep` to count its
+    // calls, so that a wait loop that never succeeds ends the script.
     let mut script = format!(
         "exec 2>&1\n\
          ip link set lo up || exit\n\
@@ -117,17 +121,19 @@ fn run_stages(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     Ok(isolated_shell().arg(script).env("CARGO_TARGET_DIR", home).output()?)
 }
 
+/// Runs the shell blocks of the quickstart guide in a private network namespace, and checks each
+/// block's first line and output against `EXPECTED_OUTPUT`.
 #[test]
 fn quickstart_works_as_written() -> anyhow::Result<()> {
     let probe = isolated_shell().arg("ip link set lo up").output();
     let can_isolate = probe.as_ref().is_ok_and(|output| output.status.success());
     ensure!(
         can_isolate,
-        "this user may not make a network of its own ({probe:?}): \
-         `ops/test` leaves this test out there"
+        "this user cannot create a network namespace ({probe:?}): \
+         `ops/test` skips this test on such machines"
     );
 
-    // Run the guide and split the output by stage.
+    // Run the guide and split the output by stage, that is, by shell block.
     let stages = stages()?;
     let home = tempfile::Builder::new().prefix("saltern-readme-").tempdir()?;
     let output = run_stages(&stages, home.path())?;
@@ -144,7 +150,7 @@ fn quickstart_works_as_written() -> anyhow::Result<()> {
     {
         ensure!(
             stage.starts_with(first_line),
-            "this stage begins with {first_line:?} no more: {stage}"
+            "this stage no longer begins with {first_line:?}: {stage}"
         );
         for part in expected {
             ensure!(printed.contains(part), "{first_line} … does not say {part:?}: {text}");
@@ -152,7 +158,8 @@ fn quickstart_works_as_written() -> anyhow::Result<()> {
         ensure!(expected.is_empty() || !printed.contains("command not found"), "{text}");
     }
 
-    // The master and the minion must show the same key fingerprint.
+    // The master and the minion must show the same key fingerprint, in the output of the fourth
+    // stage.
     let fingerprints =
         printed[3].split_whitespace().filter(|word| word.len() == 64).collect::<Vec<_>>();
     ensure!(

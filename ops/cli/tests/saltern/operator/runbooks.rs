@@ -44,8 +44,8 @@ const RUNNABLE_PREFIXES: [&str; 27] = [
 /// backup, and a cluster restored from it.
 const FIRST_PAGES: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
 
-/// The runbook that must run last. It re-enrols a minion, which gets a new ordinal and is then no
-/// longer a target of earlier jobs.
+/// The runbook that must run last. It deletes a minion's key and enrols the minion again, after
+/// which earlier jobs no longer count it as a target.
 const LAST_PAGE: &str = "suspicious-minion.md";
 
 /// Returns the paths of all runbooks in the order in which the test runs them.
@@ -168,7 +168,8 @@ fn exited_acceptably(command: &str, code: Option<i32>) -> bool {
 pub fn check_runbook_commands(env: &OperatorCluster, jid: &str) -> anyhow::Result<()> {
     let shell = RunbookShell::new(env, jid)?;
 
-    // By default a drain takes half a minute, so that minions move gradually. Shorten it.
+    // By default, draining a master spreads the moves of its minions to other masters over half a
+    // minute. Shorten that.
     shell.run("saltern config set drain_spread_ms 200", &[])?;
 
     // Commands such as `saltern-master restore` get their own data directories.
@@ -220,7 +221,7 @@ pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Resul
     let text = std::fs::read_to_string(page)?;
     let (_, procedure) = text
         .split_once("**Its machine is gone for ever.**")
-        .context("the page tells it no more")?;
+        .context("the runbook no longer has this section")?;
 
     // Simulate a new machine by giving the old one an empty data directory. Its configuration is
     // passed in environment variables, because the runbook's commands name no file.
@@ -253,6 +254,7 @@ pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Resul
         steps.push(line);
     }
 
+    // The procedure has three commands, and then starts the master.
     ensure!(steps.len() == 4 && steps[3] == "started", "{steps:?}");
 
     // According to the runbook, the repair is complete once the status shows a quorum and a failure

@@ -23,7 +23,7 @@ fn is_saltern_program(word: &str) -> bool {
 /// Quotes are removed. A command ends at `|`, `;`, `&` or a redirection. Commands inside `$(…)` are
 /// included.
 fn parse_commands(line: &str) -> Vec<Vec<String>> {
-    let mut found = vec![Vec::new()];
+    let mut commands = vec![Vec::new()];
     let mut word = String::new();
 
     // `in_word` is needed besides `word`, because a quoted word can be empty.
@@ -48,9 +48,9 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
 
                 // List the inner commands before the current one, and use `X` for their output.
                 let mut inner_commands = parse_commands(&inner);
-                let last = found.pop().unwrap_or_default();
-                found.append(&mut inner_commands);
-                found.push(last);
+                let last = commands.pop().unwrap_or_default();
+                commands.append(&mut inner_commands);
+                commands.push(last);
                 word.push('X');
                 in_word = true;
             }
@@ -62,20 +62,20 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
             (None, '#') if !in_word => break,
             (None, ' ' | '|' | ';' | '&' | '>' | '<') => {
                 if in_word {
-                    found.last_mut().expect("one").push(std::mem::take(&mut word));
+                    commands.last_mut().expect("one").push(std::mem::take(&mut word));
                 }
 
                 in_word = false;
                 match c {
-                    '|' | ';' | '&' => found.push(Vec::new()),
+                    '|' | ';' | '&' => commands.push(Vec::new()),
                     '>' | '<' => {
                         // The file name that follows is not an argument, and neither is the `2` of
                         // `2>`.
-                        let last = found.last_mut().expect("one");
+                        let last = commands.last_mut().expect("one");
                         if last.last().is_some_and(|word| word == "2") {
                             last.pop();
                         }
-                        found.push(Vec::new());
+                        commands.push(Vec::new());
                     }
                     _ => {}
                 }
@@ -88,7 +88,7 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
     }
 
     if in_word {
-        found.last_mut().expect("one").push(word);
+        commands.last_mut().expect("one").push(word);
     }
 
     // Drop the `VARIABLE=value` assignments in front of each command.
@@ -96,13 +96,13 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
         word.split_once('=')
             .is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
     };
-    for words in &mut found {
+    for words in &mut commands {
         while words.first().is_some_and(is_assignment) {
             words.remove(0);
         }
     }
 
-    found
+    commands
         .into_iter()
         .filter(|words| words.first().is_some_and(|word| is_saltern_program(word)))
         .collect()
@@ -217,7 +217,7 @@ fn every_runbook_is_indexed_and_has_commands_symptoms_and_an_end() {
         let text = std::fs::read_to_string(document).expect("a page");
         assert!(
             shell_lines(&text).iter().any(|(_, line)| !parse_commands(line).is_empty()),
-            "{name} says nothing to type"
+            "{name} contains no Saltern command"
         );
         if name == "README.md" {
             continue;
@@ -227,12 +227,14 @@ fn every_runbook_is_indexed_and_has_commands_symptoms_and_an_end() {
         if name != "tutorial.md" {
             assert!(
                 text.contains("**Seen.**") && text.contains("**It is over**"),
-                "{name} lacks its beginning or its end"
+                "{name} lacks its symptoms or its closing condition"
             );
         }
     }
 }
 
+/// Checks that every example in the `--help` texts is a command line that the programs' parsers
+/// accept. Examples of `saltern-master` are skipped.
 #[test]
 fn every_example_in_the_help_is_known() {
     /// Collects the example command lines from the help of `command` and all its subcommands.

@@ -93,23 +93,23 @@ const TEST_ATTRIBUTE: &str = "#[cfg(test)]";
 /// The messages that no test triggers. Each line holds a part of a message, a tab, and the reason.
 const UNPROVOKED: &str = include_str!("unprovoked.txt");
 
-/// Appends the paths of all files in `dir` and its subdirectories to `found`.
-fn collect_files(dir: &Path, found: &mut Vec<PathBuf>) {
+/// Appends the paths of all files in `dir` and its subdirectories to `paths`.
+fn collect_files(dir: &Path, paths: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
-            collect_files(&path, found);
+            collect_files(&path, paths);
         } else {
-            found.push(path);
+            paths.push(path);
         }
     }
 }
 
-/// Appends the paths of all Rust files in `dir` and its subdirectories to `found`.
-fn collect_rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
+/// Appends the paths of all Rust files in `dir` and its subdirectories to `paths`.
+fn collect_rust_files(dir: &Path, paths: &mut Vec<PathBuf>) {
     let mut all = Vec::new();
     collect_files(dir, &mut all);
-    found.extend(
+    paths.extend(
         all.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")),
     );
 }
@@ -221,11 +221,11 @@ fn error_name(code: &str, at: usize) -> Option<String> {
 /// Returns the error messages in `code` that have more than one word. A `thiserror` message comes
 /// with the name of its struct or variant.
 fn messages(code: &str) -> Vec<(String, Option<String>)> {
-    let found = MESSAGE_PREFIXES.iter().flat_map(|opening| code.match_indices(opening));
-    found
-        .filter_map(|(at, opening)| {
-            let message = parse_literal(&code[at + opening.len()..])?;
-            let name = if opening == ERROR_ATTRIBUTE { error_name(code, at) } else { None };
+    let prefix_matches = MESSAGE_PREFIXES.iter().flat_map(|prefix| code.match_indices(prefix));
+    prefix_matches
+        .filter_map(|(at, prefix)| {
+            let message = parse_literal(&code[at + prefix.len()..])?;
+            let name = if prefix == ERROR_ATTRIBUTE { error_name(code, at) } else { None };
             (message.split_whitespace().count() > 1).then_some((message, name))
         })
         .collect()
@@ -264,8 +264,9 @@ impl TestCorpus {
         Self { code, texts, joined_texts: all }
     }
 
-    /// Returns whether some test mentions the error's `name` or matches one of the message's fixed
-    /// `fragments`. A message without fragments cannot be identified and counts as covered.
+    /// Returns whether an error message counts as tested: some test mentions `name` (the error's
+    /// type or variant), or matches one of `fragments` (the message's text between placeholders). A
+    /// message without fragments cannot be identified and counts as tested.
     fn covers(&self, fragments: &[String], name: Option<&str>) -> bool {
         let is_named = |name: &str| {
             self.code
@@ -281,19 +282,21 @@ impl TestCorpus {
     }
 }
 
+/// Searches the sources for error messages, and checks that some test mentions each of them. A
+/// message that no test can trigger must be listed in `unprovoked.txt`.
 #[test]
 fn every_error_message_is_tested_or_listed() {
     // Collect all messages, and the test modules that are in the same files.
     let mut files = Vec::new();
     let mut tests = String::new();
-    let mut found = BTreeMap::new();
+    let mut all_messages = BTreeMap::new();
     for dir in SOURCE_DIRS {
         collect_rust_files(&root().join(dir), &mut files);
     }
     for file in &files {
         let (code, test) = split_code_and_tests(file);
         tests += &test;
-        found.extend(messages(&code));
+        all_messages.extend(messages(&code));
     }
 
     // Add the integration tests.
@@ -304,11 +307,13 @@ fn every_error_message_is_tested_or_listed() {
 
     // The `tidy` checks run none of the programs, so their strings do not count.
     test_files.retain(|file| !file.to_string_lossy().contains("jepsen/tests/tidy"));
-    for file in test_files.iter().filter(|file| !file.ends_with("units/errors.rs")) {
+    for file in test_files.iter().filter(|file| !file.ends_with("shipped/errors.rs")) {
         tests += &std::fs::read_to_string(file).expect("a source");
     }
 
     let corpus = TestCorpus::new(tests);
+
+    // Each line of that file has a part of a message, a tab, and the reason.
     let listed: Vec<(&str, &str)> = UNPROVOKED
         .lines()
         .filter(|line| !line.starts_with('#'))
@@ -317,8 +322,9 @@ fn every_error_message_is_tested_or_listed() {
 
     // A fragment that several messages share does not show which of them a test triggered. Use only
     // a message's unique fragments, if it has any.
-    let is_unique =
-        |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
+    let is_unique = |part: &String| {
+        all_messages.keys().filter(|message| message.contains(part.as_str())).count() == 1
+    };
     let identifying_fragments = |message: &str| {
         let parts = fixed_fragments(message);
         if parts.iter().any(is_unique) {
@@ -329,14 +335,14 @@ fn every_error_message_is_tested_or_listed() {
     };
 
     let is_listed = |message: &str| listed.iter().any(|(part, _)| message.contains(part));
-    let missing: Vec<&String> = found
+    let missing: Vec<&String> = all_messages
         .iter()
         .filter(|(message, name)| {
             !is_listed(message) && !corpus.covers(&identifying_fragments(message), name.as_deref())
         })
         .map(|(message, _)| message)
         .collect();
-    assert!(found.len() > 600, "only {} messages were found", found.len());
+    assert!(all_messages.len() > 600, "only {} messages were found", all_messages.len());
     assert!(
         missing.is_empty(),
         "no test provokes these, and unprovoked.txt does not say why: {missing:#?}"
@@ -345,7 +351,7 @@ fn every_error_message_is_tested_or_listed() {
     // Every entry of `unprovoked.txt` must still match a message and give a reason.
     for (part, reason) in listed {
         assert!(
-            found.keys().any(|message| message.contains(part)),
+            all_messages.keys().any(|message| message.contains(part)),
             "unprovoked.txt: no message has {part:?}"
         );
         assert!(reason.len() > 10, "unprovoked.txt: {part:?} has no reason");
@@ -368,8 +374,11 @@ fn messages_are_found_in_code() {
                 #[error(\"so is this\")]\n\
                 pub struct There;\n\
                 HttpError::new(ApiErrorCode::Invalid, format!(\"and {that}\"))";
-    let found: Vec<(String, Option<String>)> = messages(code);
+    let extracted: Vec<(String, Option<String>)> = messages(code);
     let expect =
         [("it is wrong", Some("Wrong::Here")), ("so is this", Some("There")), ("and {that}", None)];
-    assert_eq!(found, expect.map(|(message, name)| (message.to_owned(), name.map(str::to_owned))));
+    assert_eq!(
+        extracted,
+        expect.map(|(message, name)| (message.to_owned(), name.map(str::to_owned)))
+    );
 }

@@ -113,7 +113,7 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
     for inner in
         ["var/lib/dpkg/info", "var/lib/dpkg/updates", "var/lib/dpkg/triggers", "etc", "run"]
     {
-        std::fs::create_dir_all(scratch.join(inner)).expect("made");
+        std::fs::create_dir_all(scratch.join(inner)).expect("created");
     }
 
     for (file, text) in [
@@ -156,12 +156,12 @@ fn check_installed_files(scratch: &Path) {
             .unwrap_or_else(|error| panic!("{}: {error}", link.display()));
         assert_eq!(
             target,
-            std::fs::canonicalize(scratch.join("usr/bin/saltern")).expect("there"),
+            std::fs::canonicalize(scratch.join("usr/bin/saltern")).expect("saltern is installed"),
             "{name}"
         );
         assert!(
             !scratch.join("usr/bin").join(name).exists(),
-            "{name} would stand in the way of Salt's own package"
+            "{name} would conflict with Salt's own package"
         );
     }
 
@@ -232,7 +232,8 @@ fn check_init_as_root_creates_data_for_the_master_user(scratch: &Path) {
     // Let other users traverse the temporary directory, as they can the parents of a real
     // installation.
     let home = scratch.parent().expect("a directory");
-    std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).expect("its own");
+    std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755))
+        .expect("the test owns the directory");
     let checked = run_master_as(master_uid, &["check"]);
     let text = describe_output(&checked);
     assert!(
@@ -299,7 +300,10 @@ fn check_purge_keeps_master_data(scratch: &Path) {
     let output = dpkg(scratch, &["--purge", "saltern-master", "saltern-minion", "saltern"]);
     assert!(output.status.success(), "{}", describe_output(&output));
     assert!(kept.exists() && !scratch.join("usr/bin/saltern-master").exists());
-    assert!(!scratch.join("etc/saltern/master.yaml").exists(), "a purge takes configuration away");
+    assert!(
+        !scratch.join("etc/saltern/master.yaml").exists(),
+        "a purge must remove the configuration"
+    );
 }
 
 /// A master that is built as `ops/package` builds it has RocksDB linked statically and can
@@ -307,6 +311,7 @@ fn check_purge_keeps_master_data(scratch: &Path) {
 /// test.
 #[test]
 fn a_master_as_packages_have_it_carries_rocksdb_inside() {
+    // Take the line that makes RocksDB compile from source out of the packaging script.
     let script = std::fs::read_to_string(root().join("ops/package")).expect("a script");
     let export = script
         .lines()
@@ -318,6 +323,8 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let build = "cargo build --locked --config 'profile.dev.package.\"*\".opt-level=0' --package \
                  saltern-cluster --bin saltern-master";
     let cache = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/packaged";
+
+    // Build in a directory that is kept between runs, and print its path.
     let commands =
         format!("{export} CARGO_TARGET_DIR=\"{cache}\"\n{build} && echo \"$CARGO_TARGET_DIR\"");
     let output = run("bash", &["-euc", &commands]);

@@ -35,6 +35,8 @@ fn units_start_existing_programs_with_valid_arguments() {
     }
 }
 
+/// Checks the shipped systemd units: both report readiness and restart on failure, stopping the
+/// minion leaves its jobs running, and systemd rates the master as well sandboxed.
 #[test]
 fn master_is_sandboxed_and_jobs_outlive_the_minion() {
     let master = unit("saltern-master.service");
@@ -54,10 +56,11 @@ fn master_is_sandboxed_and_jobs_outlive_the_minion() {
     // The master exits with 65 if its data cannot be trusted, which a restart does not fix.
     assert!(
         values(&master, "RestartPreventExitStatus").concat().contains("65"),
-        "data that cannot be trusted stays so"
+        "systemd must not restart a master that exits with 65"
     );
 
-    // Read the master's score from the summary line of `systemd-analyze security`.
+    // Read the master's score from the summary line of `systemd-analyze security`. It is the first
+    // word after the colon, and lower is safer.
     let unit = root().join("ops/deploy/systemd/saltern-master.service");
     let output = run(
         "systemd-analyze",

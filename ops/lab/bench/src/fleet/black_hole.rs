@@ -1,17 +1,19 @@
 //! Black-holes a master: its connections stay open, but no message gets through.
 //!
-//! A drill on the master blocks all messages between it and the other masters and its minions. This
-//! needs no root privileges, and the cut ends at the latest when the drill's lease expires.
+//! The benchmark starts a drill on the master, which is Saltern's built-in fault injection. The
+//! drill blocks all messages between the master and its peers and minions. This needs no root
+//! privileges, and the cut ends at the latest when the drill's lease expires.
 
 use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
 use saltern_wire::Value;
 use saltern_wire::api::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_MS_MAX};
 
-/// The drill's id.
+/// The id of the drill (a fault-injection session on a master) that the benchmark starts.
 const DRILL: &str = "bench";
 
-/// Cuts the master with index `number` off from the other masters and from its minions.
+/// Cuts the master with index `number` off from the other masters and from its minions, by starting
+/// a drill (a fault-injection session) on it.
 ///
 /// Fails if the master does not accept the drill.
 pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
@@ -40,7 +42,8 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     .await
 }
 
-/// Ends the cut of the master with index `number`.
+/// Reconnects the master with index `number` to the other masters and its minions, by ending the
+/// drill (fault-injection session) that cut it off.
 ///
 /// Fails if the request to end the drill fails.
 pub async fn heal(testbed: &Testbed, number: usize) -> anyhow::Result<()> {

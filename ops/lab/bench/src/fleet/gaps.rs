@@ -29,7 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The running time of the job during which a fault is injected, in seconds.
 const JOB_DURING_FAULT_SECONDS: f64 = 10.0;
 
-/// The running time of the job that is submitted after the minions have moved, in seconds.
+/// The running time of the job that is submitted after the minions have failed over to other
+/// masters, in seconds.
 const JOB_AFTER_FAULT_SECONDS: f64 = 0.1;
 
 /// The fault that is injected into a master.
@@ -73,8 +74,10 @@ pub async fn measure(
     for round in 1..=arguments.rounds() {
         // Balance the minions over the masters, then pick the busiest master.
         testbed.rebalance().await?;
-        let figures = testbed.swarm.figures().await?;
-        let (name, _) = figures
+
+        // The swarm is the process that runs the simulated minions. `figures` are its statistics.
+        let stats_before = testbed.swarm.figures().await?;
+        let (name, _) = stats_before
             .masters
             .iter()
             .max_by_key(|(_, count)| **count)
@@ -83,7 +86,7 @@ pub async fn measure(
         eprintln!("… {} of {name}, round {round}", fault.name());
 
         // Start a job on all minions, so that the fault interrupts work in progress.
-        let attempts_before = figures.attempts;
+        let attempts_before = stats_before.attempts;
         let job = submit_sleep_job(testbed, Some(victim), JOB_DURING_FAULT_SECONDS).await?;
         wait_until_running(testbed, job).await?;
 
@@ -105,9 +108,9 @@ pub async fn measure(
         longest_gaps.push(percentile(round_gaps.clone(), 100));
         gaps.extend(round_gaps);
         drain_times.extend(drain_seconds);
-        let after = testbed.swarm.figures().await?;
+        let stats_after = testbed.swarm.figures().await?;
         attempts_per_minion = attempts_per_minion
-            .max((after.attempts - attempts_before) as f64 / affected_count.max(1) as f64);
+            .max((stats_after.attempts - attempts_before) as f64 / affected_count.max(1) as f64);
 
         // Check that no job was lost or ran twice, then undo the fault.
         let later = submit_sleep_job(testbed, Some(victim), JOB_AFTER_FAULT_SECONDS).await?;
@@ -115,10 +118,11 @@ pub async fn measure(
             wait_for_all_returns(testbed, jid, victim).await?;
         }
 
-        ensure!(after.doubled == 0, "{} jobs began twice on a minion", after.doubled);
+        ensure!(stats_after.doubled == 0, "{} jobs began twice on a minion", stats_after.doubled);
         undo_fault(testbed, fault, victim).await?;
     }
 
+    // Print how long the minions were without a master, over all rounds.
     let name = fault.name();
     for (suffix, percent) in [("p50", 50), ("p99", 99), ("max", 100)] {
         arguments.print_figure(
@@ -129,14 +133,18 @@ pub async fn measure(
         );
     }
 
-    // Attempts to open new standby sessions afterwards are not counted. A minion that already had a
-    // standby session needs no attempt at all.
+    // Print the worst round's connection attempts per minion. A minion with a standby session (an
+    // idle second session with another master) needs none. Attempts to open new standby sessions
+    // afterwards are not counted.
     arguments.print_figure(
         format!("gap_{name}_attempts_per_minion"),
         attempts_per_minion,
         "attempts",
         affected_count,
     );
+
+    // A killed master's minions are about a third of the fleet. Print the median over the rounds of
+    // the time until the last of them had moved.
     if fault == Fault::Kill {
         arguments.print_figure(
             "reattach_third_s",
@@ -275,7 +283,7 @@ async fn undo_fault(testbed: &mut Testbed, fault: Fault, number: usize) -> anyho
 }
 
 /// Waits until all of `minions` are attached to a master other than `old_master`, and returns the
-/// moves that were reported meanwhile. Fails on a timeout.
+/// attach and detach events that minions reported meanwhile. Fails on a timeout.
 async fn wait_until_moved(
     testbed: &mut Testbed,
     old_master: &str,
@@ -355,7 +363,7 @@ fn gaps_of(
 pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… all masters are killed and start again");
 
-    // Discard the moves from before the fault.
+    // Discard the minions' earlier attach and detach events, then kill all masters.
     testbed.take_moves();
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
@@ -368,6 +376,7 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
 
     // A minion that has not noticed the failure yet still reports that it is attached. So a minion
     // only counts as back if it first reported that it lost its master.
+    // The map holds `None` for a minion that has lost its master, and then the time of its return.
     let mut reattached_at_us: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let began = testbed.clock.monotonic();
     while reattached_at_us.values().flatten().count() < testbed.minions {

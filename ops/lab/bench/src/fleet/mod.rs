@@ -187,6 +187,7 @@ async fn measure_with_swarm(arguments: &Arguments, testbed: &mut Testbed) -> any
         work::jobs_to_all(arguments, testbed).await?;
     }
 
+    // Measure how long minions are without a master after each kind of fault.
     for (part, fault) in [
         (Part::Kill, Fault::Kill),
         (Part::Stop, Fault::Stop),

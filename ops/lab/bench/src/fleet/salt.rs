@@ -19,6 +19,7 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyh
 
     let output = script.stderr(Stdio::inherit()).output().context("ops/lab/bench/peers/salt")?;
     for line in String::from_utf8_lossy(&output.stdout).lines() {
+        // Each line is `NAME VALUE MINIONS`.
         let [name, value, minions] = line.split(' ').collect::<Vec<_>>()[..] else {
             bail!("{line:?} is no figure")
         };
@@ -30,7 +31,8 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &SalternResults) -> anyh
             .find(|(ending, _)| name.ends_with(ending))
             .map_or("minions", |(_, unit)| unit);
 
-        // Higher is better for a rate, and lower is better for times and sizes.
+        // Higher is better for a rate, and lower is better for times and sizes. Counts of minions
+        // and values of zero get no factor.
         let value: f64 = value.parse()?;
         let our_value = ours
             .get(name)

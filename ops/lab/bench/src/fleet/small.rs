@@ -107,7 +107,8 @@ async fn ping_with_frozen_master(
             .sum()
     };
 
-    // Wait until every minion has a standby session, as minions do after running for a while.
+    // Wait until every minion has a standby session (an idle second session with another master),
+    // as minions do after running for a while.
     let began = clock.monotonic();
     while standby_sessions(cluster)? < MINIONS as f64 {
         ensure!(
@@ -170,7 +171,7 @@ async fn measure_minion_start(cluster: &mut Cluster, clock: &SystemClock) -> any
     eprintln!("… starting a minion");
     let mut start_times = Vec::new();
     for _ in 0..5 {
-        // Stop the minion, and wait until every master has noticed.
+        // Stop the minion by dropping its process handle, and wait until every master has noticed.
         let is_disconnected = |list: &MinionList| connected(list) == MINIONS - 1;
         cluster.fleet.minions[0].process = None;
         let masters = 0..cluster.fleet.masters.len();

@@ -40,7 +40,8 @@ const SETTLED_POLLS: u32 = 5;
 /// The largest share of the minions, in percent, that one master may have in a balanced fleet.
 const SPREAD_PERCENT_MAX: usize = 42;
 
-/// Three running masters with a swarm of simulated minions, on which the fleet is measured.
+/// Three running masters and a swarm (thousands of simulated minions in a few processes), on which
+/// the fleet benchmark runs.
 pub struct Testbed {
     /// The masters.
     pub cluster: Cluster,
@@ -52,7 +53,8 @@ pub struct Testbed {
     pub clock: SystemClock,
     /// The total memory of the masters before any minion existed, in KiB.
     pub masters_alone_kib: u64,
-    /// The master to which each minion is attached, according to the swarm events read so far.
+    /// The master to which each minion is attached, by minion id, according to the minions' events
+    /// read so far.
     current_masters: BTreeMap<String, Option<String>>,
 }
 
@@ -68,8 +70,8 @@ pub struct MinionMove {
 }
 
 impl Testbed {
-    /// Starts the masters and the swarm in `dir`, accepts every key, and waits until all minions
-    /// are attached.
+    /// Starts the masters and the simulated minions in `dir`, accepts every minion key, and waits
+    /// until all minions are attached.
     ///
     /// Fails if a process cannot be started or the minions do not attach in time.
     pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
@@ -91,6 +93,7 @@ impl Testbed {
         cluster.wait_for_voters(MASTERS).await?;
         let masters_alone_kib = memory_kib(&cluster);
 
+        // Describe the swarm, the program that runs all simulated minions.
         let fleet = &cluster.fleet;
         let port = fleet.ports().session;
         let swarm_plan = SwarmPlan {
@@ -116,24 +119,24 @@ impl Testbed {
         let deadline =
             FLEET_TIMEOUT + Duration::from_secs((minions / NEW_MINIONS_PER_SECOND) as u64);
         loop {
-            let figures = swarm.figures().await?;
-            if figures.ready == minions {
+            let stats = swarm.figures().await?;
+            if stats.ready == minions {
                 break;
             }
 
-            if figures.pending > 0
+            if stats.pending > 0
                 && let Err(error) = cluster.accept_all(0).await
             {
                 // The masters may briefly have no quorum. Retry later, as an operator would.
                 eprintln!("… {error}");
             }
 
-            ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", figures.ready);
+            ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", stats.ready);
             tokio::time::sleep(ACCEPT_INTERVAL).await;
         }
 
-        let places = BTreeMap::new();
-        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters: places })
+        let current_masters = BTreeMap::new();
+        Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, current_masters })
     }
 
     /// Returns an API client for all masters that are running.
@@ -144,8 +147,8 @@ impl Testbed {
         self.cluster.client_of(&running.collect::<Vec<_>>())
     }
 
-    /// Returns the minions' moves since the previous call, in order of time, and updates the record
-    /// of each minion's current master.
+    /// Returns the events since the previous call in which a minion attached to a master or lost
+    /// one, in order of time. Also updates the record of each minion's current master.
     pub fn take_moves(&mut self) -> Vec<MinionMove> {
         let mut moved: Vec<MinionMove> = Vec::new();
         for event in self.swarm.take_events() {
@@ -160,8 +163,10 @@ impl Testbed {
         moved
     }
 
-    /// Returns the ids of the minions that are attached to the master `name`. Consumes the pending
-    /// moves.
+    /// Returns the ids of the minions that are attached to the master `name`.
+    ///
+    /// This consumes the minions' unread attach and detach events, so `take_moves` will not return
+    /// them.
     pub fn minions_of(&mut self, name: &str) -> Vec<String> {
         self.take_moves();
         let here =
@@ -176,15 +181,15 @@ impl Testbed {
         let minions = self.minions;
         Ok(self
             .swarm
-            .wait(what, FLEET_TIMEOUT, |figures| figures.ready == minions && figures.waiting == 0)
+            .wait(what, FLEET_TIMEOUT, |stats| stats.ready == minions && stats.waiting == 0)
             .await?)
     }
 
-    /// Waits until, for several seconds, no minion has moved and no further standby session was
-    /// opened. Not every minion need have a standby session, because masters limit their number.
-    /// Gives up silently after a timeout.
+    /// Waits until, for several seconds, no minion has changed its master or opened a standby
+    /// session (a spare connection to a second master). Not every minion gets a standby session,
+    /// because masters limit their number. Gives up silently after a timeout.
     ///
-    /// Fails if the swarm does not respond.
+    /// Fails if the processes that simulate the minions do not respond.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let mut most_standby = 0;
         let mut quiet_polls = 0;
@@ -192,10 +197,10 @@ impl Testbed {
         while quiet_polls < SETTLED_POLLS
             && self.clock.monotonic().saturating_sub(began) < FLEET_TIMEOUT
         {
-            let figures = self.swarm.figures().await?;
-            let is_quiet = self.take_moves().is_empty() && figures.standby <= most_standby;
+            let stats = self.swarm.figures().await?;
+            let is_quiet = self.take_moves().is_empty() && stats.standby <= most_standby;
             quiet_polls = if is_quiet { quiet_polls + 1 } else { 0 };
-            most_standby = most_standby.max(figures.standby);
+            most_standby = most_standby.max(stats.standby);
             tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
         }
 
@@ -210,9 +215,9 @@ impl Testbed {
     ///
     /// Fails if the swarm does not respond or the minions do not attach in time.
     pub async fn rebalance(&mut self) -> anyhow::Result<()> {
-        let figures = self.swarm.figures().await?;
-        let most = figures.masters.values().max().copied().unwrap_or(0);
-        if figures.masters.len() < MASTERS || most * 100 > self.minions * SPREAD_PERCENT_MAX {
+        let stats = self.swarm.figures().await?;
+        let most = stats.masters.values().max().copied().unwrap_or(0);
+        if stats.masters.len() < MASTERS || most * 100 > self.minions * SPREAD_PERCENT_MAX {
             eprintln!("… spreading the fleet over the masters");
             self.swarm.send_command("stop all").await?;
             self.swarm.send_command("start").await?;

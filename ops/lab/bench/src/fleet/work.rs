@@ -48,7 +48,7 @@ struct BurstBaseline {
     entries: f64,
     /// The masters' total CPU time, in microseconds.
     masters_cpu_us: f64,
-    /// The swarm's total CPU time, in microseconds.
+    /// The total CPU time of the processes that simulate the minions, in microseconds.
     swarm_cpu_us: u64,
 }
 
@@ -79,7 +79,7 @@ impl BurstBaseline {
         burst: &str,
         count: usize,
     ) -> anyhow::Result<()> {
-        let used_us = testbed.masters_cpu_us() - self.masters_cpu_us;
+        let masters_us = testbed.masters_cpu_us() - self.masters_cpu_us;
         let swarm_us =
             testbed.swarm.figures().await?.processor_us.saturating_sub(self.swarm_cpu_us);
         arguments.print_figure(
@@ -91,7 +91,7 @@ impl BurstBaseline {
 
         arguments.print_figure(
             format!("{burst}_masters_cpu_us"),
-            used_us / count.max(1) as f64,
+            masters_us / count.max(1) as f64,
             "µs",
             testbed.minions,
         );
@@ -99,8 +99,8 @@ impl BurstBaseline {
         let entries = testbed.metric(self.leader, "saltern_raft_applied_index")? - self.entries;
         arguments.print_figure(format!("{burst}_entries"), entries, "entries", testbed.minions);
         let elections = testbed.metric(self.leader, "saltern_raft_term")? - self.term;
-        let longest = testbed.metric(self.leader, "saltern_heartbeat_max_seconds")?;
-        let limit = testbed.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
+        let longest_heartbeat_s = testbed.metric(self.leader, "saltern_heartbeat_max_seconds")?;
+        let heartbeat_limit_s = testbed.metric(self.leader, "saltern_heartbeat_limit_seconds")?;
         arguments.print_figure(
             format!("{burst}_elections"),
             elections,
@@ -109,13 +109,13 @@ impl BurstBaseline {
         );
         arguments.print_figure(
             format!("{burst}_heartbeat_ms_max"),
-            longest * 1e3,
+            longest_heartbeat_s * 1e3,
             "ms",
             testbed.minions,
         );
         arguments.print_figure(
             format!("{burst}_heartbeat_ms_limit"),
-            limit * 1e3,
+            heartbeat_limit_s * 1e3,
             "ms",
             testbed.minions,
         );
@@ -143,14 +143,14 @@ pub async fn memory_per_new_minion(
         testbed.minions,
     );
 
-    let figures = testbed.swarm.figures().await?;
-    let swarm_kib_each = figures.resident_kib as f64 / testbed.minions as f64;
+    let stats = testbed.swarm.figures().await?;
+    let swarm_kib_each = stats.resident_kib as f64 / testbed.minions as f64;
     arguments.print_figure("swarm_kib_per_minion", swarm_kib_each, "KiB", testbed.minions);
     Ok(())
 }
 
-/// Prints the memory that all three masters together use for each idle, attached minion, including
-/// its standby session.
+/// Prints the memory that all three masters together use for each idle, attached minion. That
+/// includes its standby session, an idle second session with another master.
 ///
 /// The masters are restarted and measured first without and then with the minions attached. They
 /// know the minions' keys in both cases.
@@ -185,6 +185,8 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
         "KiB",
         testbed.minions,
     );
+
+    // Discard the attach and detach events of this restart.
     testbed.take_moves();
     Ok(())
 }
@@ -202,7 +204,7 @@ pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
     let before = testbed.swarm.figures().await?;
     let began_us = testbed.wall_us();
     testbed.swarm.send_command("start").await?;
-    let figures = testbed.wait_for_all("all minions to be attached").await?;
+    let stats = testbed.wait_for_all("all minions to be attached").await?;
 
     let took = last_attach_us(testbed).context("no minion attached")?.saturating_sub(began_us)
         as f64
@@ -214,13 +216,15 @@ pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
         testbed.minions,
     );
     arguments.print_figure("attach_all_s", took, "s", testbed.minions);
-    let failed = figures.dials_failed.saturating_sub(before.dials_failed);
+    let failed = stats.dials_failed.saturating_sub(before.dials_failed);
     arguments.print_figure("attach_dials_failed", failed as f64, "dials", testbed.minions);
     baseline.print_cost(arguments, testbed, "attach", testbed.minions).await
 }
 
-/// Consumes the pending moves and returns the wall-clock time of the last attach among them, in
-/// microseconds. Returns `None` if no minion attached.
+/// Returns the wall-clock time at which a minion last attached to a master, in microseconds.
+///
+/// Considers and consumes only the minion events that have not been read yet. Returns `None` if no
+/// minion attached in them.
 fn last_attach_us(testbed: &mut Testbed) -> Option<u64> {
     testbed
         .take_moves()
@@ -399,6 +403,8 @@ pub async fn submit_and_wait(
     for number in 0..SUBMITTERS {
         let mut client = cluster.client(number % MASTERS);
         let job = job.clone();
+
+        // The first `count % SUBMITTERS` clients submit one job more.
         let share = (count + SUBMITTERS - 1 - number) / SUBMITTERS;
         submitters.spawn(async move {
             for _ in 0..share {

@@ -18,7 +18,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use testbed::{SLOW_LINK, Testbed};
 
-/// The size of the file that is downloaded over the long link, in bytes.
+/// The size of the file that is downloaded over the simulated satellite link, in bytes.
 const LONG_FILE_BYTES: usize = 10_000_000;
 
 /// The size of the file that is downloaded over the slow link, in bytes. It takes a little over a
@@ -82,8 +82,9 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the median times of a download and of plain TCP over the long link, and the number of
-/// sessions that the minion lost in all rounds. `seconds_max` is the goal for the download.
+/// Prints the median times of a download and of plain TCP over a simulated satellite link that
+/// drops `loss_percent` of its packets, and the number of sessions that the minion lost in all
+/// rounds. `seconds_max` is the goal for the download.
 async fn measure_long_link(
     testbed: &mut Testbed,
     arguments: &Arguments,

@@ -1,8 +1,8 @@
 //! A cluster with one minion behind a simulated access link, for the link benchmark and for tests.
 //! Each master and the minion have their own network namespace.
 //!
-//! The process must be in a mount and a network namespace of its own ([`saltern_lab::inside`]). The
-//! masters reach each other without delay, and every route defaults to CUBIC.
+//! The process must be in a mount and a network namespace of its own ([`saltern_lab::namespaces`]).
+//! The masters reach each other without delay, and every route defaults to CUBIC.
 
 use anyhow::{Context, anyhow, ensure};
 use saltern_lab::fleet::binaries::Binaries;
@@ -61,7 +61,10 @@ impl Testbed {
         minion_extra: &str,
     ) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("saltern-links-").tempdir()?;
-        let net = Net::create(masters, 1, LinkKind::Switch(LinkConditions::CLEAR), 1)?;
+        let (minions, seed) = (1, 1);
+
+        // Link the hosts through a simulated switch that adds no delay or loss yet.
+        let net = Net::create(masters, minions, LinkKind::Switch(LinkConditions::CLEAR), seed)?;
         net.set_default_congestion("cubic")?;
 
         // Start the programs through scripts that enter each process's network namespace.
@@ -116,8 +119,8 @@ impl Testbed {
         self.run_job(jobs::for_all("test.ping", &[])).await.map(drop)
     }
 
-    /// Pushes a new file of `bytes` random bytes, and returns the duration of the job that copies
-    /// it to the minion.
+    /// Pushes a new file of `bytes` random bytes to the masters' file server, and returns the
+    /// duration of the job that copies it to the minion.
     ///
     /// Fails if the push or the job fails, or if the copy differs from the file.
     pub async fn download(&self, bytes: usize) -> anyhow::Result<Duration> {
@@ -237,7 +240,8 @@ impl Testbed {
     }
 }
 
-/// Runs `command` in the network namespace of `member`, and returns its standard output.
+/// Runs `command` in the network namespace of the master or minion named `member`, and returns its
+/// standard output.
 fn on_host(member: &str, command: &[&str]) -> anyhow::Result<String> {
     let namespace = format!("--net=/run/netns/{member}");
     tool("nsenter", &[&[namespace.as_str()], command].concat(), "").map_err(anyhow::Error::from)

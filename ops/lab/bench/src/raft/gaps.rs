@@ -49,7 +49,8 @@ async fn measure_round(
     let survivor = (*group.others(leader).first().context("there are survivors")?).clone();
     let survivor_id = group.status(survivor.number).await?.number("id")?;
 
-    // Start writing through a surviving member before the leader changes.
+    // Start writing through a surviving member before the leader changes. The `gap` command writes
+    // for `window`, and reports the number of writes and the longest pause.
     let request = json!({ "do": "gap", "millis": window.as_millis() as u64 });
     let probe = tokio::spawn({
         let survivor = survivor.clone();

@@ -50,8 +50,11 @@ impl RaftGroup {
         Self::start_with_distances(parent, extra, None).await
     }
 
-    /// Starts the group like [`Self::start`], with each member in its own region. If `distances` is
-    /// set, the traffic between regions is delayed accordingly.
+    /// Starts the Raft group in a temporary directory under `parent`, with each member in its own
+    /// region, and accepts the minions' keys.
+    ///
+    /// `extra` holds extra lines for every member's configuration. If `distances` is set, the
+    /// traffic between regions is delayed accordingly.
     ///
     /// Fails if the member program is missing or the group does not start.
     pub async fn start_with_distances(

@@ -176,10 +176,11 @@ struct RaftBenchmark<'a> {
 /// Fails if a cluster cannot be started, or a member reports an error or does not respond in time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
-    let mut run = RaftBenchmark { arguments, clock: SystemClock::new(), etcd: None, nats: None };
+    let mut benchmark =
+        RaftBenchmark { arguments, clock: SystemClock::new(), etcd: None, nats: None };
     if arguments.peers && arguments.wants(Part::Writes) {
-        run.etcd = Etcd::start(dir.path()).await?;
-        run.nats = Nats::start(dir.path()).await?;
+        benchmark.etcd = Etcd::start(dir.path()).await?;
+        benchmark.nats = Nats::start(dir.path()).await?;
     }
 
     // All measurements without network latency share one Raft group.
@@ -187,21 +188,22 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
     if local_parts.iter().any(|part| arguments.wants(*part)) {
         let mut group = RaftGroup::start(dir.path(), &arguments.extra).await?;
-        run.measure_local(&mut group).await?;
+        benchmark.measure_local(&mut group).await?;
     }
 
     // Stop etcd and NATS. Each remaining measurement starts its own group.
-    (run.etcd, run.nats) = (None, None);
+    (benchmark.etcd, benchmark.nats) = (None, None);
     if arguments.wants(Part::Geo) {
+        // The `geo` timing profile has Raft timeouts for masters that are far apart.
         let extra = format!("profile: geo\n{}", arguments.extra);
         let distances = Some(Distances::equal(ROUND_TRIP));
         let mut group = RaftGroup::start_with_distances(dir.path(), &extra, distances).await?;
-        run.measure_geo(&mut group).await?;
+        benchmark.measure_geo(&mut group).await?;
     }
 
     if arguments.wants(Part::Snapshot) {
         let mut group = RaftGroup::start(dir.path(), &arguments.extra).await?;
-        run.measure_snapshot(&mut group).await?;
+        benchmark.measure_snapshot(&mut group).await?;
     }
 
     Ok(())
@@ -298,6 +300,8 @@ impl RaftBenchmark<'_> {
             self.print_figure(format!("write_p50_ms_{writers}"), response.number("p50_ms")?, "ms");
             self.print_figure(format!("write_p99_ms_{writers}"), response.number("p99_ms")?, "ms");
             self.print_figure(format!("write_cpu_us_{writers}"), cpu_per_write_us, "µs");
+
+            // Count the context switches of all threads.
             let switches: u64 =
                 group.threads().since(&threads_before).values().map(|usage| usage.switches).sum();
             self.print_figure(
@@ -342,6 +346,8 @@ impl RaftBenchmark<'_> {
     /// `writers` concurrent writers.
     async fn measure_batched_returns(&self, group: &RaftGroup, writers: u32) -> anyhow::Result<()> {
         eprintln!("… returns by {writers}");
+
+        // Prepare enough open jobs that the writers never run out of returns to commit.
         let outstanding_returns =
             self.arguments.write_duration().as_millis() as u64 * RETURNS_PER_MS;
         group
@@ -357,6 +363,7 @@ impl RaftBenchmark<'_> {
         self.print_figure(format!("writes_batched_{writers}"), rate(&response)?, "returns/s");
         self.print_figure(format!("return_cpu_us_{writers}"), cpu_per_return_us, "µs");
 
+        // Write amplification is the bytes written per byte of payload, on all members together.
         if writers == WRITE_AMPLIFICATION_WRITERS {
             let payload = response.number("count")? * PAYLOAD_BYTES * MEMBERS as f64;
             self.print_figure(
@@ -408,16 +415,18 @@ impl RaftBenchmark<'_> {
         Ok(())
     }
 
-    /// Changes the leader `rounds` times, and prints the median and the longest gap in writes.
+    /// Changes the leader `rounds` times, and prints the median and the longest time without an
+    /// acknowledged write, under names that start with `name`. Each round observes writes for the
+    /// duration `window`.
     async fn measure_gaps(
         &self,
         group: &mut RaftGroup,
         name: &str,
         change: LeaderChange,
         rounds: u32,
-        watched: Duration,
+        window: Duration,
     ) -> anyhow::Result<()> {
-        let (p50, max) = gaps::measure_rounds(group, change, rounds, watched).await?;
+        let (p50, max) = gaps::measure_rounds(group, change, rounds, window).await?;
         self.print_figure(format!("{name}_ms_p50"), p50, "ms");
         self.print_figure(format!("{name}_ms_max"), max, "ms");
         Ok(())
@@ -438,8 +447,8 @@ impl RaftBenchmark<'_> {
         .await
     }
 
-    /// Measures how long a large state takes to snapshot, to send to a member, and to load at a
-    /// restart.
+    /// Measures how long a large replicated state takes to snapshot, to send to a Raft member, and
+    /// to load at a restart.
     async fn measure_snapshot(&self, group: &mut RaftGroup) -> anyhow::Result<()> {
         let mib = self.arguments.mib();
         let size = if mib == 1024 { "1gb".to_owned() } else { format!("{mib}mib") };
@@ -461,7 +470,7 @@ impl RaftBenchmark<'_> {
     }
 }
 
-/// Returns the operations per second from a member's statistics.
+/// Returns the operations per second from the `count` and `seconds` in a Raft member's response.
 fn rate(response: &MemberResponse) -> anyhow::Result<f64> {
     Ok(response.number("count")? / response.number("seconds")?)
 }

@@ -18,8 +18,8 @@ const WRITERS: u32 = 16;
 pub struct SnapshotTimings {
     /// The time to create the snapshot under write load.
     pub create_seconds: f64,
-    /// The time from starting the outdated member until it had applied everything that the leader
-    /// had applied at that start, under write load.
+    /// The time from starting a Raft member that needs the snapshot until it has caught up with the
+    /// log index that the leader had applied at that moment. Writes continue meanwhile.
     pub transfer_seconds: f64,
     /// The time from restarting a member that has the large state until it serves requests.
     pub restart_seconds: f64,
@@ -50,6 +50,7 @@ pub async fn measure(
         let leader = leader.clone();
         async move {
             loop {
+                // `single` has concurrent writers commit one entry per write, here for a second.
                 let request = json!({ "do": "single", "writers": WRITERS, "millis": 1000 });
                 // The task is aborted below. It only ends here if the leader fails.
                 if leader.request(request, STEP_TIMEOUT).await.is_err() {
@@ -60,7 +61,7 @@ pub async fn measure(
     });
 
     eprintln!("… making a snapshot");
-    let made =
+    let create_seconds =
         leader.request(json!({ "do": "snapshot" }), STEP_TIMEOUT).await?.number("seconds")?;
 
     // The log is purged up to the snapshot, so the member can only catch up by installing it.
@@ -69,9 +70,9 @@ pub async fn measure(
     eprintln!("… shipping it");
     group.restart(lagging)?;
     group.wait_for_applied(lagging, target_index, STEP_TIMEOUT).await?;
-    let shipped = clock.monotonic().saturating_sub(started).as_secs_f64();
+    let transfer_seconds = clock.monotonic().saturating_sub(started).as_secs_f64();
     load.abort();
-    let led_on = group.status(leader.number).await?.number("term")? <= term;
+    let leader_unchanged = group.status(leader.number).await?.number("term")? <= term;
 
     // Time a restart of the member, now that it has the large state.
     eprintln!("… restarting with it");
@@ -79,14 +80,9 @@ pub async fn measure(
     let started = clock.monotonic();
     group.restart(lagging)?;
     group.cluster.wait_for_serving(lagging, STEP_TIMEOUT).await?;
-    let restarted = clock.monotonic().saturating_sub(started).as_secs_f64();
+    let restart_seconds = clock.monotonic().saturating_sub(started).as_secs_f64();
 
     let applied = group.status(leader.number).await?.number("applied")?;
     group.wait_for_applied(lagging, applied, REQUEST_TIMEOUT).await?;
-    Ok(SnapshotTimings {
-        create_seconds: made,
-        transfer_seconds: shipped,
-        restart_seconds: restarted,
-        leader_unchanged: led_on,
-    })
+    Ok(SnapshotTimings { create_seconds, transfer_seconds, restart_seconds, leader_unchanged })
 }

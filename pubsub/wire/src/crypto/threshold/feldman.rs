@@ -15,16 +15,18 @@ use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::Identity as _;
 use serde::{Deserialize, Serialize};
 
-/// A dealer's public commitment to the polynomial with which it splits its share. It holds the
-/// public key of each coefficient, lowest degree first.
+/// A public (Feldman) commitment to the polynomial with which a dealer, a master that redistributes
+/// its share of a signing key, splits that share. It holds the public key of each coefficient,
+/// lowest degree first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DealerCommitment(Vec<PublicKey>);
 
-/// A report that a dealer cheated or failed while a key was reshared. Either its commitment does
-/// not match its share, or a part that it sent does not match its commitment.
+/// A report that a dealer (a master that splits its share of a signing key among new holders)
+/// cheated or failed. Either its public commitment does not match its share, or a secret value that
+/// it sent to a holder does not match its commitment.
 ///
-/// Parts are secret, so other masters cannot check the report. It only shows that one of the two
-/// masters is faulty.
+/// Other masters cannot check the report, because the value is secret. It only shows that one of
+/// the two masters is faulty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accusation {
     /// The accused master.
@@ -34,7 +36,8 @@ pub struct Accusation {
 }
 
 impl DealerCommitment {
-    /// Commits to the polynomial with which `dealer` splits its `share` for `sharing`.
+    /// Creates the public commitment to the polynomial with which the master `dealer` splits its
+    /// key `share` under the redistribution plan `sharing`.
     pub fn new(share: &Share, dealer: MasterId, sharing: &Sharing) -> Self {
         let coefficients = share.polynomial(dealer, sharing);
         Self(
@@ -45,8 +48,9 @@ impl DealerCommitment {
         )
     }
 
-    /// Returns whether the committed polynomial hides the share that `dealer` has according to
-    /// `current`, and whether its degree is low enough for the threshold of `sharing`.
+    /// Returns whether the committed polynomial hides the key share that the master `dealer` has
+    /// according to `current`, and whether its degree is low enough for the signing threshold of
+    /// the redistribution plan `sharing`.
     pub fn matches_share(&self, dealer: MasterId, current: &Holders, sharing: &Sharing) -> bool {
         if self.0.len() > usize::from(sharing.threshold) {
             return false;
@@ -59,8 +63,8 @@ impl DealerCommitment {
         self.value_at(Scalar::ZERO) == Ok(weighted_share)
     }
 
-    /// Returns whether `part`, which `holder` received from the dealer, lies on the committed
-    /// polynomial.
+    /// Returns whether `part`, the secret value that `holder` received from the master that made
+    /// this commitment, lies on the committed polynomial.
     pub fn matches_part(&self, holder: MasterId, part: &Share) -> bool {
         self.value_at(x_coordinate(holder)) == Ok(EdwardsPoint::mul_base(&part.scalar()))
     }
@@ -75,8 +79,8 @@ impl DealerCommitment {
     }
 }
 
-/// Computes the public key of the new share that `holder` gets from the dealers with these
-/// `commitments`.
+/// Computes the public key of the new key share that `holder` gets when a signing key is
+/// redistributed. `commitments` has one entry from each master that contributes to the new shares.
 ///
 /// Fails if a commitment holds bytes that are not a point of the curve.
 pub fn public_share(

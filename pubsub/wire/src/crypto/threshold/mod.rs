@@ -55,8 +55,8 @@ pub enum ThresholdError {
     WrongPart(MasterId),
 }
 
-/// One master's secret share of a key, or the whole key if that master is the only holder. It is
-/// wiped from memory when dropped.
+/// One master's secret share of a signing key that is split among several masters, or the whole key
+/// if that master is the only holder. It is wiped from memory when dropped.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Share(Zeroizing<[u8; 32]>);
 
@@ -66,7 +66,8 @@ impl fmt::Debug for Share {
     }
 }
 
-/// The masters that hold shares of a key, with the public key of each share.
+/// The masters that hold shares of a signing key that is split among them, with the public key of
+/// each share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holders {
     /// The number of the [`Sharing`] that produced these shares. It rises each time the key is
@@ -78,8 +79,8 @@ pub struct Holders {
     pub shares: Vec<(MasterId, PublicKey)>,
 }
 
-/// A plan to reshare a key from some of its current holders to a new set of holders. No master has
-/// the whole key at any point of it.
+/// A plan to redistribute the shares of a signing key from some of its current holders (the
+/// dealers) to a new set of holders. No master has the whole key at any point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sharing {
     /// The sequence number, which is higher than that of every earlier sharing of this key.
@@ -94,7 +95,9 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// Creates a resharing plan whose threshold is a majority of the new `holders`.
+    /// Creates a plan in which the `dealers`, who hold shares of a signing key now, give new shares
+    /// to `holders`. A majority of `holders` will be needed to sign. `number` is the plan's
+    /// sequence number.
     pub fn new(number: u64, dealers: Vec<MasterId>, holders: Vec<MasterId>) -> Self {
         let threshold = cast::saturating::<u16>(holders.len() / 2 + 1);
         Self { number, dealers, holders, threshold }
@@ -105,7 +108,8 @@ impl Encoded for Sharing {
     const KIND: u8 = 22;
 }
 
-/// The current holders of a threshold key, and the state of any resharing that is in progress.
+/// The masters that currently hold shares of a signing key, and the progress of any redistribution
+/// of the shares (resharing).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Custody {
     /// The masters that hold valid shares now.
@@ -127,14 +131,14 @@ impl Encoded for Custody {
 }
 
 impl Custody {
-    /// Creates the record of a key that `holders` hold, with no resharing in progress and no
-    /// accusations.
+    /// Creates the record of a signing key whose shares `holders` hold, with no redistribution in
+    /// progress and no reports of faulty holders.
     pub fn new(holders: Holders) -> Self {
         Self { holders, sharing: None, commitments: Vec::new(), accusations: Vec::new() }
     }
 
-    /// Returns the number for the next resharing, which is higher than any used for this key so
-    /// far.
+    /// Returns the sequence number for the next redistribution of this signing key's shares, which
+    /// is higher than any used so far.
     pub fn next_number(&self) -> u64 {
         self.sharing.as_ref().map_or(0, |sharing| sharing.number).max(self.holders.number) + 1
     }
@@ -187,8 +191,9 @@ impl Share {
         Ok(Zeroizing::new(blake3::derive_key("saltern 2026 agreed key", shared.as_bytes())))
     }
 
-    /// Computes the part that `dealer`, the owner of this share, gives to the new `holder` in
-    /// `sharing`. The part is the value of the dealer's polynomial at the holder's id.
+    /// Computes the contribution (part) that `dealer`, the master that owns this key share, makes
+    /// to the new share of `holder` under the redistribution plan `sharing`. The part is the value
+    /// of the dealer's Shamir polynomial at the holder's id.
     pub fn part_for(&self, dealer: MasterId, holder: MasterId, sharing: &Sharing) -> Self {
         let at = x_coordinate(holder);
         let coefficients = self.polynomial(dealer, sharing);
@@ -200,11 +205,11 @@ impl Share {
         )
     }
 
-    /// Returns the coefficients of the polynomial with which `dealer` splits this share, lowest
-    /// degree first.
+    /// Returns the coefficients, lowest degree first, of the Shamir polynomial with which `dealer`,
+    /// the master that owns this key share, splits it among new holders.
     ///
     /// The first is the share times its Lagrange weight. The others are derived from the share and
-    /// from `sharing`, so that dealing twice gives the same parts.
+    /// from the redistribution plan `sharing`, so that repeating the split gives the same result.
     fn polynomial(&self, dealer: MasterId, sharing: &Sharing) -> Zeroizing<Vec<Scalar>> {
         let mut coefficients = Zeroizing::new(Vec::with_capacity(usize::from(sharing.threshold)));
         coefficients.push(lagrange_weight(&sharing.dealers, dealer, Scalar::ZERO) * self.scalar());
@@ -222,13 +227,14 @@ impl Share {
         coefficients
     }
 
-    /// Computes a holder's new share by adding up the parts that it received, one from every
-    /// dealer.
+    /// Computes a master's new key share by adding up `parts`: one contribution from each current
+    /// holder that takes part in redistributing the key.
     pub fn add_up(parts: &[Self]) -> Self {
         Self::from_scalar(parts.iter().map(Self::scalar).sum())
     }
 
-    /// Reconstructs the whole key from a threshold of shares that come from the same sharing.
+    /// Reconstructs the whole signing key from enough of its Shamir shares, each with the master
+    /// that holds it. All shares must come from the same distribution of the key.
     ///
     /// Any other input silently gives a wrong key, so the caller must compare the result's public
     /// key with the expected one.
@@ -269,8 +275,8 @@ fn scalar_from_hash(hasher: &blake3::Hasher) -> Scalar {
     Scalar::from_bytes_mod_order_wide(&wide)
 }
 
-/// Returns the x coordinate of a master's share on the polynomial, which is its id. Ids begin at 1,
-/// so no share is the value at zero, which is the key.
+/// Returns the x coordinate of a master's key share on the Shamir polynomial, which is the master's
+/// id. Ids begin at 1, so no share is the value at zero, which is the whole key.
 fn x_coordinate(master: MasterId) -> Scalar {
     Scalar::from(master.0)
 }
@@ -286,7 +292,8 @@ fn lagrange_weight(points: &[MasterId], master: MasterId, at: Scalar) -> Scalar 
 }
 
 impl Holders {
-    /// Describes a key that is not shared, because `holder` has all of it.
+    /// Describes a signing key that is not split, because `holder` has all of it. `key` is its
+    /// public key, and `number` is the sequence number of this distribution of the key.
     pub fn single(number: u64, holder: MasterId, key: PublicKey) -> Self {
         Self { number, threshold: 1, shares: vec![(holder, key)] }
     }
@@ -390,12 +397,12 @@ pub fn commit(
     let (nonces, commitments) = frost::round1::commit(&signing, &mut EntropyRng(entropy));
 
     let to_array = |nonce: &frost::round1::NonceCommitment| {
-        let to_array: [u8; 32] = nonce
+        let bytes: [u8; 32] = nonce
             .serialize()
             .map_err(protocol_error)?
             .try_into()
             .map_err(|_| malformed_commitment())?;
-        Ok::<_, ThresholdError>(to_array)
+        Ok::<_, ThresholdError>(bytes)
     };
     let commitment = Commitment {
         hiding: to_array(commitments.hiding())?,

@@ -39,8 +39,8 @@ impl SharedKey {
         Self { key, holders: Holders::single(1, only, key), shares: [(only, share)].into() }
     }
 
-    /// Reshares the key from the masters `dealers` to the masters `holders`, with a majority as the
-    /// new threshold.
+    /// Redistributes the key from `dealers`, who hold shares now, to the masters `holders`. A
+    /// majority of `holders` is then needed to sign.
     fn reshare(&self, dealers: &[u64], holders: &[u64]) -> Self {
         let threshold = u16::try_from(holders.len() / 2 + 1).expect("few");
         let number = self.holders.number + 1;
@@ -72,7 +72,7 @@ impl SharedKey {
         }
 
         // Round two: every signer makes its partial signature.
-        let ceremony = SigningRound {
+        let round = SigningRound {
             key: &self.key,
             holders: &self.holders,
             commitments: &commitments,
@@ -83,11 +83,11 @@ impl SharedKey {
             let signer = MasterId(*signer);
             parts.insert(
                 signer,
-                ceremony.sign(share, signer, nonces.remove(&signer).expect("committed"))?,
+                round.sign(share, signer, nonces.remove(&signer).expect("committed"))?,
             );
         }
 
-        ceremony.aggregate(&parts)
+        round.aggregate(&parts)
     }
 
     /// Returns whether the masters `signers` can make a valid signature with their shares.
@@ -105,13 +105,13 @@ fn a_majority_of_holders_can_sign_and_a_minority_cannot() {
     let alone = SharedKey::unshared();
     let signature = alone.shares[&MasterId(1)].sign_alone(b"\0hello");
     assert_eq!(alone.key.verify("", b"hello", &signature), Ok(()));
-    assert!(alone.can_sign(&[1]), "alone, the protocol gives the same");
+    assert!(alone.can_sign(&[1]), "FROST also works with a single holder");
 
     // Reshare the key to three masters, and from those to five.
     let three = alone.reshare(&[1], &[1, 2, 3]);
     let five = three.reshare(&[3, 2], &[2, 3, 4, 5, 1_000_007]);
-    for held in [&three, &five] {
-        held.holders.check_shares_of(&held.key).expect("shares of one key");
+    for shared_key in [&three, &five] {
+        shared_key.holders.check_shares_of(&shared_key.key).expect("shares of one key");
     }
 
     assert!(three.can_sign(&[1, 2]) && three.can_sign(&[2, 3]) && three.can_sign(&[1, 2, 3]));
@@ -123,7 +123,7 @@ fn a_majority_of_holders_can_sign_and_a_minority_cannot() {
             ids.iter().map(|id| (MasterId(*id), five.shares[&MasterId(*id)].clone())).collect();
         Share::combine(&shares).public_key()
     };
-    assert_eq!(combined(&[2, 3, 5]), five.key, "the key comes back out of a majority");
+    assert_eq!(combined(&[2, 3, 5]), five.key, "a majority of shares reconstructs the key");
     assert_ne!(combined(&[2, 3]), five.key);
 }
 
@@ -134,11 +134,11 @@ fn shares_from_before_and_after_a_resharing_cannot_sign_together() {
     after.holders.check_shares_of(&after.key).expect("shares of one key");
     let stolen = &before.shares[&MasterId(3)];
     let stolen_later = &after.shares[&MasterId(1)];
-    for held in [&before, &after] {
-        let forged = held.sign(&[(3, stolen), (1, stolen_later)], b"\0hello");
+    for shared_key in [&before, &after] {
+        let forged = shared_key.sign(&[(3, stolen), (1, stolen_later)], b"\0hello");
         let is_valid =
-            forged.is_ok_and(|signature| held.key.verify("", b"hello", &signature).is_ok());
-        assert!(!is_valid, "two disks of different days signed");
+            forged.is_ok_and(|signature| shared_key.key.verify("", b"hello", &signature).is_ok());
+        assert!(!is_valid, "an old share and a new share signed together");
     }
 }
 
@@ -157,8 +157,8 @@ fn shares_of_another_key_or_sharing_are_detected() {
 
 #[test]
 fn parts_are_deterministic_and_differ_between_sharings() {
-    let held = SharedKey::unshared();
-    let share = &held.shares[&MasterId(1)];
+    let shared_key = SharedKey::unshared();
+    let share = &shared_key.shares[&MasterId(1)];
     let sharing = Sharing { number: 2, dealers: ids(&[1]), holders: ids(&[1, 2]), threshold: 2 };
     let part = share.part_for(MasterId(1), MasterId(2), &sharing);
     assert_eq!(part, share.part_for(MasterId(1), MasterId(2), &sharing));
@@ -205,18 +205,19 @@ fn commitments_accept_the_right_parts_and_predict_the_new_shares() {
 
 #[test]
 fn commitments_expose_a_wrong_part_a_wrong_share_and_a_wrong_degree() {
-    let held = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
+    let shared_key = SharedKey::unshared().reshare(&[1], &[1, 2, 3]);
     let dealer = MasterId(1);
-    let share = &held.shares[&dealer];
+    let share = &shared_key.shares[&dealer];
     let sharing = Sharing::new(3, ids(&[1, 2]), ids(&[1, 2, 3]));
 
     let commitment = DealerCommitment::new(share, dealer, &sharing);
     assert!(!commitment.matches_part(MasterId(2), &share.part_for(dealer, MasterId(3), &sharing)));
 
-    let of_another_share = DealerCommitment::new(&held.shares[&MasterId(3)], dealer, &sharing);
-    assert!(!of_another_share.matches_share(dealer, &held.holders, &sharing));
+    let of_another_share =
+        DealerCommitment::new(&shared_key.shares[&MasterId(3)], dealer, &sharing);
+    assert!(!of_another_share.matches_share(dealer, &shared_key.holders, &sharing));
 
     let of_higher_degree =
         DealerCommitment::new(share, dealer, &Sharing { threshold: 3, ..sharing.clone() });
-    assert!(!of_higher_degree.matches_share(dealer, &held.holders, &sharing));
+    assert!(!of_higher_degree.matches_share(dealer, &shared_key.holders, &sharing));
 }

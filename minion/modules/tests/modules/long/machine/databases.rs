@@ -18,6 +18,7 @@ fn postgres_gets_roles_databases_and_privileges() {
 }
 
 /// Checks that roles are created and updated, and that a new role can log in with its password.
+/// `HOSTILE` is a string full of quotes and escapes, which serves as a name and as a password.
 fn postgres_roles(machine: &Sandbox) {
     let ada = json!({
         "name": "ada",
@@ -25,6 +26,8 @@ fn postgres_roles(machine: &Sandbox) {
         "groups": [HOSTILE],
         "valid_until": "2099-01-01",
     });
+
+    // Creating `ada` fails as a whole while her group is missing, and succeeds once it exists.
     machine.assert_fails("postgres_user.present", ada.clone(), "does not exist");
     machine.assert_in_sync("postgres_user.absent", json!({"name": "ada"}));
     machine.assert_converges("postgres_user.present", json!({"name": HOSTILE, "login": false}));
@@ -50,11 +53,11 @@ fn postgres_roles(machine: &Sandbox) {
         with(&as_ada, json!({"encoding": "LATIN2"})),
         "only by a dump and a restore",
     );
-    let foreign =
+    let foreign_database =
         json!({"object_name": "shop", "object_type": "database", "privileges": ["create"]});
     machine.assert_fails(
         "postgres_privileges.present",
-        with(&as_ada, foreign),
+        with(&as_ada, foreign_database),
         "connect as the role that grants it",
     );
     machine.assert_converges("postgres_database.absent", as_ada);
@@ -65,10 +68,11 @@ fn psql(machine: &Sandbox, sql: &str) -> String {
     machine.sh(&format!("runuser -u postgres -- psql -Atqc \"{sql}\" shop"))
 }
 
-/// Checks that privileges can be granted and revoked on several types of object.
+/// Checks that privileges can be granted and revoked on several types of object. The role already
+/// exists, and has the name `HOSTILE`, a string full of quotes and escapes.
 fn postgres_privileges(machine: &Sandbox) {
     psql(machine, "CREATE FUNCTION total(int) RETURNS int RETURN 1");
-    let on = |kind, object, privileges: &str| {
+    let grant_on = |kind, object, privileges: &str| {
         json!({
             "name": HOSTILE,
             "maintenance_db": "shop",
@@ -78,13 +82,13 @@ fn postgres_privileges(machine: &Sandbox) {
         })
     };
     for grant in [
-        on("table", "ALL", "select,insert"),
-        on("sequence", "orders_id_seq", "all"),
-        on("function", "total(integer)", "execute"),
-        on("schema", "public", "create"),
-        on("language", "plpgsql", "usage"),
-        on("tablespace", "pg_default", "all"),
-        on("group", "pg_monitor", ""),
+        grant_on("table", "ALL", "select,insert"),
+        grant_on("sequence", "orders_id_seq", "all"),
+        grant_on("function", "total(integer)", "execute"),
+        grant_on("schema", "public", "create"),
+        grant_on("language", "plpgsql", "usage"),
+        grant_on("tablespace", "pg_default", "all"),
+        grant_on("group", "pg_monitor", ""),
     ] {
         machine.assert_converges(
             "postgres_privileges.present",
@@ -93,15 +97,16 @@ fn postgres_privileges(machine: &Sandbox) {
         machine.assert_converges("postgres_privileges.absent", grant);
     }
 
+    // A privilege that everyone has by default can be revoked from `PUBLIC`.
     machine.assert_converges(
         "postgres_privileges.absent",
-        with(&on("database", "shop", "temp"), json!({"name": "public"})),
+        with(&grant_on("database", "shop", "temp"), json!({"name": "public"})),
     );
     assert_eq!(psql(machine, "SELECT has_database_privilege('ada', 'shop', 'temp')"), "f");
 
     machine.assert_fails(
         "postgres_privileges.present",
-        on("table", "nonesuch", "all"),
+        grant_on("table", "nonesuch", "all"),
         "is in the catalog of maintenance_db",
     );
     machine.assert_converges("postgres_user.absent", json!({"name": HOSTILE}));
@@ -110,6 +115,8 @@ fn postgres_privileges(machine: &Sandbox) {
 /// Checks the states for schemas, extensions and tablespaces, and a recursive change of a
 /// database's owner.
 fn postgres_objects(machine: &Sandbox) {
+    // Create a schema and an extension, then update and move the extension. A new owner with
+    // `owner_recurse` also gets the database's tables.
     let schema = json!({"name": "tools", "dbname": "shop"});
     let hstore = json!({"name": "hstore", "maintenance_db": "shop"});
     machine.assert_converges("postgres_schema.present", schema.clone());
@@ -135,6 +142,8 @@ fn postgres_objects(machine: &Sandbox) {
 
     machine.assert_converges("postgres_extension.absent", hstore);
     machine.assert_converges("postgres_schema.absent", schema);
+
+    // The first round creates the tablespace, and the second changes its owner and option.
     for (owner, cost) in [("postgres", 1.5), ("ada", 2.5)] {
         let space = json!({
             "name": "space",
@@ -148,6 +157,8 @@ fn postgres_objects(machine: &Sandbox) {
     machine.assert_converges("postgres_tablespace.absent", json!({"name": "space"}));
 }
 
+/// Checks the `mysql_*` states against a real MariaDB on a throwaway machine. `HOSTILE` is a string
+/// full of quotes and escapes, which serves as a name and as a password.
 #[test]
 fn mariadb_gets_users_databases_and_grants() {
     on_machine("mariadb-server", "Debian", |machine| {

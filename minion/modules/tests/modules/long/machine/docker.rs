@@ -16,6 +16,8 @@ fn docker_gets_images_containers_and_networks() {
 
 /// Checks that images are built, pulled, loaded from a file and removed.
 fn images(machine: &Sandbox) {
+    // The Dockerfile `Recipe` stores the build argument `V` in the image, so each value gives
+    // another image.
     machine.sh(r"mkdir app; printf 'FROM base\nARG V\nENV V=$V\n' > app/Recipe");
     let app = json!({"name": "localhost:5000/app", "tag": 1});
     let build = |version| {
@@ -29,10 +31,12 @@ fn images(machine: &Sandbox) {
         )
     };
 
+    // A watched change builds the image again, and reports a change only if the result differs.
     machine.assert_converges("docker_image.present", build(1));
     assert_eq!(trigger_watch(machine, "docker_image.present", &build(1)), json!({}));
     assert_ne!(trigger_watch(machine, "docker_image.present", &build(2)), json!({}));
 
+    // A removed image is pulled from the registry. A file can be loaded only if it holds one image.
     machine.sh("docker push localhost:5000/app:1; docker save base > srv/one; \
                 docker save base localhost:5000/app > srv/two");
     machine.assert_converges("docker_image.absent", json!({"name": "localhost:5000/app:1"}));
@@ -49,6 +53,8 @@ fn images(machine: &Sandbox) {
 /// Checks that containers are compared with their state and replaced only when they differ.
 fn containers(machine: &Sandbox) {
     let running = "docker_container.running";
+
+    // A container that was started by hand is in sync with a state that has the same options.
     machine.sh("docker run -d --name web -p 80:80 -v /srv:/srv -e A=1 --cap-drop mknod base");
     let web = json!({
         "name": "web",

@@ -1,9 +1,9 @@
-//! Runs the [`crate::faults`] tables that need real system programs.
+//! Runs the fault-injection tests (see [`crate::faults`]) that need real system programs.
 
 use super::on_machine;
 use crate::faults::{self, FaultRoot};
 
-/// Runs the fault table named `table` on a throwaway machine.
+/// Runs the fault-injection test cases in the file `<table>.txt` on a throwaway machine.
 fn check(table: &str) {
     faults::run_if_victim();
     on_machine("nothing", "Debian", |_| faults::run_fault_table(table, FaultRoot::Machine));

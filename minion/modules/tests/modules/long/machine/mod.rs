@@ -14,8 +14,8 @@ use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
-/// The packages that any of these tests needs. They are fetched together, because a fetch has to
-/// wait for every running machine.
+/// The Debian packages that any of these tests needs on its throwaway machine. They are downloaded
+/// together, because a download has to wait until no test machine is running.
 const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools \
                         openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
                         apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
@@ -51,7 +51,8 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
         return;
     }
 
-    // Boot a machine with the repository and this test binary mounted, and rerun the test.
+    // Boot a machine and rerun the test in it. `-p` provides a package, `-m` mounts the repository
+    // and this test binary, and `-x.` omits the whole report of what changed on the machine.
     let program = std::env::current_exe().expect("this program");
     let thread = std::thread::current();
     let mut arguments: Vec<String> =
@@ -73,8 +74,9 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
     }
 }
 
-/// Runs the shared scenario for the provider `name` (such as "apt") on a throwaway machine and
-/// prints its transcript for recording. Then runs `extra_checks` on the same machine.
+/// Tests the package manager, init system or other program `name` (such as "apt") on a throwaway
+/// machine. Runs its scenario from `system::scenarios`, and prints the commands and their output so
+/// that they can be recorded for replay. Then runs `extra_checks` on the same machine.
 fn test_provider(name: &str, os_family: &str, extra_checks: impl FnOnce(&Sandbox)) {
     on_machine(name, os_family, |machine| {
         println!("{TRANSCRIPT_MARKER}{}{TRANSCRIPT_MARKER}", run_scenario(name, None));
@@ -94,7 +96,7 @@ fn trigger_watch(
     let report = find_state(state)
         .expect("a state")
         .run_watch(&machine.host, arguments, false)
-        .expect("it reacts");
+        .expect("the state supports watch");
     assert_eq!(report.result, Some(true), "{report:?}");
     report.changes
 }
@@ -133,6 +135,8 @@ fn assert_version_order_matches(machine: &Sandbox, oracle: &str) {
     }
 }
 
+/// Checks the package states against a real apt on a throwaway machine. Of the test packages,
+/// `beta` depends on `alpha`, and `letter` is virtual.
 #[test]
 fn apt_installs_holds_and_purges() {
     test_provider("apt", "Debian", |machine| {
@@ -180,6 +184,8 @@ fn apt_installs_holds_and_purges() {
             "removed"
         );
 
+        // Compare Saltern's order of versions with dpkg's. The script prints -1, 0 or 1 for the
+        // versions `$a` and `$b`.
         let oracle =
             "is() { dpkg --compare-versions $a $1 $b && echo $2; }; is lt -1 || is gt 1 || echo 0";
         assert_version_order_matches(machine, oracle);
@@ -202,7 +208,9 @@ fn the_next_run_recovers_after_dpkg_was_locked_killed_or_out_of_space() {
         );
         drop(lock);
 
-        // After each fault, installing the same or another package must leave dpkg consistent.
+        // After each fault, installing the same or another package must leave dpkg consistent. A
+        // `kill-*` file makes the package's script of that name kill dpkg. The remedy `true` does
+        // nothing.
         for (fault, expected_error, remedy) in [
             ("touch /tmp/kill-postinst", "dpkg exited unexpectedly", "true"),
             ("touch /tmp/kill-preinst", "dpkg exited unexpectedly", "true"),
@@ -284,16 +292,21 @@ fn openrc_starts_and_reloads() {
     });
 }
 
+/// Checks the service states against a real systemd on a throwaway machine, which has the test
+/// units `demo` and `broken`.
 #[test]
 fn systemd_restarts_reloads_and_masks() {
     test_provider("systemd", "Debian", |machine| {
         let pid = || machine.call("service.show demo")["MainPID"].take();
+
+        // `watch(reload, test)` reacts to a watched change, as a dry run if `test` is true, and
+        // returns the state's comment.
         let watch = |reload: bool, test| {
             let state = find_state("service.running").expect("a state");
             let arguments = json!({"name": "demo", "reload": reload});
             state
                 .run_watch(&machine.host, arguments.as_object().expect("a mapping"), test)
-                .expect("it reacts")
+                .expect("the state supports watch")
                 .comment
         };
 
@@ -395,6 +408,7 @@ fn cron_keeps_the_users_own_lines() {
     });
 }
 
+/// Checks the states and functions for users, groups and known hosts on a throwaway machine.
 #[test]
 fn accounts_are_added_changed_and_removed() {
     on_machine("ssh", "Debian", |machine| {
@@ -410,6 +424,8 @@ fn accounts_are_added_changed_and_removed() {
             "user.present",
             ada(json!({"password": "two", "hash_password": true, "date": 9})),
         );
+
+        // Perl's `crypt` confirms that the stored hash belongs to the password "two".
         machine.sh(r#"perl -e '$hash = (getpwnam "ada")[1]; exit(crypt("two", $hash) ne $hash)'"#);
         machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
         machine.assert_in_sync(
@@ -437,18 +453,20 @@ fn accounts_are_added_changed_and_removed() {
         );
 
         // A host key is stored only if its fingerprint matches.
-        let known = json!({"name": "localhost", "user": "ada"});
+        let known_host = json!({"name": "localhost", "user": "ada"});
         let fingerprint =
             machine.sh("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub | cut -d' ' -f2");
         machine.assert_fails(
             "ssh_known_hosts.present",
-            with(&known, json!({"fingerprint": "00:11"})),
+            with(&known_host, json!({"fingerprint": "00:11"})),
             "shows no such key",
         );
         machine.assert_converges(
             "ssh_known_hosts.present",
-            with(&known, json!({"fingerprint": fingerprint.trim()})),
+            with(&known_host, json!({"fingerprint": fingerprint.trim()})),
         );
+
+        // The host is stored exactly once, under a hashed name, which begins with `|1|`.
         assert_eq!(
             machine.sh("runuser -u ada -- ssh-keygen -F localhost | grep -c '^|1|'").trim(),
             "1"
@@ -456,7 +474,7 @@ fn accounts_are_added_changed_and_removed() {
 
         // The file is accessed as its user, so a link cannot expose root's files.
         machine.sh("ln -sf /etc/shadow ~ada/.ssh/known_hosts");
-        machine.assert_fails("ssh_known_hosts.present", known, "Permission denied");
+        machine.assert_fails("ssh_known_hosts.present", known_host, "Permission denied");
 
         machine.assert_converges("group.present", json!({"name": "crew", "members": []}));
         machine.assert_converges("user.absent", ada(json!({"purge": true})));
@@ -472,8 +490,8 @@ fn accounts_are_added_changed_and_removed() {
         for line in calls.split("; ") {
             assert_eq!(machine.call(line), true, "{line}");
         }
-        let found = machine.sh("cd /srv/bob; getent passwd rob; id -Gn rob");
-        assert_eq!(found.trim(), "rob:x:3002:3001:B,,12:/srv/bob:/bin/bash\nband fax tape");
+        let account_info = machine.sh("cd /srv/bob; getent passwd rob; id -Gn rob");
+        assert_eq!(account_info.trim(), "rob:x:3002:3001:B,,12:/srv/bob:/bin/bash\nband fax tape");
         assert_eq!(
             machine.call("user.getent").as_array().and_then(|all| all.last()),
             Some(&machine.call("user.info rob"))
@@ -485,6 +503,7 @@ fn accounts_are_added_changed_and_removed() {
 #[test]
 fn pip_installs_into_a_users_virtualenv_as_that_user() {
     on_machine("pip", "Debian", |machine| {
+        // A virtualenv is created with a requirements file that includes another one.
         machine.sh("mkdir srv/app; echo '-r ../base.txt' > srv/app/all.txt; \
                  echo 'alpha<2' > srv/base.txt");
         let common = json!({
@@ -500,6 +519,7 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
             json!(["alpha==1.0"])
         );
 
+        // Packages are upgraded, installed and removed in it.
         let changes = machine.assert_converges(
             "pip.installed",
             with(&common, json!({"name": "Alpha >=1.5, <3,beta"})),
@@ -516,7 +536,8 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
             json!({"name": "beta", "bin_env": "/tmp/env", "user": "games"}),
         );
 
-        // Code in the virtualenv runs as its owner, even if the call asks for root.
+        // Code in the virtualenv runs as its owner, even if the call asks for root. Python executes
+        // `trap.pth` at start-up, which records the current user.
         machine.sh(r#"cd /tmp/env/lib/*/site-packages; echo 'import os; os.system("id -un > /tmp/who")' > trap.pth"#);
         assert_eq!(machine.call("pip.list al /tmp/env user=root"), json!({"alpha": "2.0"}));
         assert_eq!(machine.sh("cat /tmp/who").trim(), "games");
@@ -528,6 +549,7 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
         machine
             .assert_call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
 
+        // Python's own `venv` module works too, and `bin_env` may name a pip executable.
         machine.assert_converges(
             "virtualenv.managed",
             json!({"name": "/srv/env", "venv_bin": "venv"}),

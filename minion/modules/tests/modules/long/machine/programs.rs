@@ -25,8 +25,9 @@ fn the_firewall_mounts_and_small_programs_converge() {
     });
 }
 
+/// Checks that iptables chains, rules and policies are added, saved and removed.
 fn firewall(machine: &Sandbox) {
-    let jump = json!({
+    let jump_rule = json!({
         "name": "a",
         "chain": "INPUT",
         "jump": "web",
@@ -34,25 +35,33 @@ fn firewall(machine: &Sandbox) {
         "dports": ["!80", 443],
         "save": true,
     });
-    machine.assert_fails("iptables.append", jump.clone(), "does not exist");
+
+    // A rule that jumps to the chain `web` can be added only once that chain exists.
+    machine.assert_fails("iptables.append", jump_rule.clone(), "does not exist");
     machine.assert_converges("iptables.chain_present", json!({"name": "web"}));
-    machine.assert_converges("iptables.append", jump.clone());
+    machine.assert_converges("iptables.append", jump_rule.clone());
 
     // Simulate a run that was killed after it added the rule but before it saved the rules.
     machine.sh("rm /etc/iptables/rules.v4");
     assert_eq!(
-        machine.assert_converges("iptables.append", jump.clone()),
+        machine.assert_converges("iptables.append", jump_rule.clone()),
         json!({"a": ["save to /etc/iptables/rules.v4"]})
     );
 
     machine.sh("grep -F -e '-m multiport ! --dports 80,443 -j web' /etc/iptables/rules.v4");
+
+    // Each item of `rules` is inserted at position 1, so the last one ends up first.
     let rules = ["DROP", "RETURN"]
-        .map(|jump| json!({"name": jump, "chain": "web", "position": 1, "jump": jump}));
+        .map(|target| json!({"name": target, "chain": "web", "position": 1, "jump": target}));
     machine.assert_converges("iptables.insert", json!({"name": "both", "rules": rules}));
     assert_eq!(machine.sh("iptables -S web"), "-N web\n-A web -j RETURN\n-A web -j DROP");
 
-    machine.assert_fails("iptables.delete", with(&jump, json!({"nonesuch": 1})), "unknown option");
-    machine.assert_converges("iptables.delete", jump);
+    machine.assert_fails(
+        "iptables.delete",
+        with(&jump_rule, json!({"nonesuch": 1})),
+        "unknown option",
+    );
+    machine.assert_converges("iptables.delete", jump_rule);
     machine.assert_converges("iptables.flush", json!({"name": "all"}));
     machine.assert_converges("iptables.chain_absent", json!({"name": "web"}));
     machine.assert_converges(
@@ -66,6 +75,8 @@ fn firewall(machine: &Sandbox) {
 fn mounts(machine: &Sandbox) {
     let fstab = machine.sh("cat /etc/fstab");
     let tmpfs = json!({"name": "/mnt/a b", "device": "tmpfs", "fstype": "tmpfs", "mkmnt": true});
+
+    // A failed mount does not reach fstab. Changed options cause a remount.
     machine.assert_fails(
         "mount.mounted",
         with(&tmpfs, json!({"opts": "nonesuch"})),
@@ -77,6 +88,7 @@ fn mounts(machine: &Sandbox) {
         assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
     }
 
+    // A watched change remounts. A device that does not exist does not replace the mounted one.
     trigger_watch(machine, "mount.mounted", &tmpfs);
     machine.assert_fails(
         "mount.mounted",
@@ -84,6 +96,7 @@ fn mounts(machine: &Sandbox) {
         "keeps what it has",
     );
 
+    // A bind mount replaces the tmpfs, and is then replaced by another bind mount.
     for dir in ["/usr", "/etc"] {
         machine.assert_converges(
             "mount.mounted",
@@ -93,7 +106,7 @@ fn mounts(machine: &Sandbox) {
 
     // Unmounting fails while a file is open.
     let unmount = json!({"name": "/mnt/a b", "persist": true});
-    let open_file = std::fs::File::open("/mnt/a b/passwd").expect("bound");
+    let open_file = std::fs::File::open("/mnt/a b/passwd").expect("/etc is bind-mounted there");
     machine.assert_fails("mount.unmounted", unmount.clone(), "busy");
     drop(open_file);
     machine.assert_converges("mount.unmounted", unmount);
