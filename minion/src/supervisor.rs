@@ -46,7 +46,7 @@ use tokio_util::task::TaskTracker;
 
 /// The maximum size in bytes of the input that a job's process reads from the agent. It covers a
 /// job, its envelope, and the minion's grains and settings.
-const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
+const JOB_SPEC_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
 /// The pause before the first retry of writing a job's outcome. It doubles with each retry.
 const WRITE_RETRY_PAUSE_FIRST: Duration = Duration::from_millis(100);
@@ -132,7 +132,7 @@ impl Executor for SupervisedExecutor {
     fn is_running(&self, jid: JobId) -> io::Result<bool> {
         let Some(lock) = self.try_lock_job(jid)? else { return Ok(true) };
         let path = self.dir.job_started(jid);
-        if self.dir.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
+        if self.dir.disk().read(&path, JOB_SPEC_BYTES_MAX as u64)?.is_none() {
             // Write a placeholder start marker, so that a late supervisor does not run the job.
             self.dir.disk().replace(&path, b"void")?;
         }
@@ -146,7 +146,7 @@ impl Executor for SupervisedExecutor {
     }
 
     fn started_job(&self, jid: JobId) -> Option<JobSpec> {
-        let read = self.dir.disk().read(&self.dir.job_started(jid), WORK_BYTES_MAX as u64);
+        let read = self.dir.disk().read(&self.dir.job_started(jid), JOB_SPEC_BYTES_MAX as u64);
         decode(&read.ok()??).ok()
     }
 
@@ -233,7 +233,8 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     };
 
     let path = dir.job_started(jid);
-    let marker = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
+    let marker =
+        dir.disk().read(&path, JOB_SPEC_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
     if marker.is_some() {
         return Err(SuperviseError::AlreadyStarted(jid));
     }
@@ -317,14 +318,14 @@ async fn write_outcome_with_retries(
 /// Reads and decodes the job that the agent has written to standard input.
 fn read_job_spec() -> Result<JobSpec, SuperviseError> {
     let mut bytes = Vec::new();
-    let limit = WORK_BYTES_MAX as u64 + 1;
+    let limit = JOB_SPEC_BYTES_MAX as u64 + 1;
     io::stdin()
         .take(limit)
         .read_to_end(&mut bytes)
         .map_err(|error| SuperviseError::InvalidInput(error.to_string()))?;
-    if bytes.len() > WORK_BYTES_MAX {
+    if bytes.len() > JOB_SPEC_BYTES_MAX {
         return Err(SuperviseError::InvalidInput(format!(
-            "it is longer than {WORK_BYTES_MAX} bytes"
+            "it is longer than {JOB_SPEC_BYTES_MAX} bytes"
         )));
     }
     decode(&bytes).map_err(|error| SuperviseError::InvalidInput(error.to_string()))

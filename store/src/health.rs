@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 /// newer build. Clones share the same record.
 #[derive(Debug, Clone, Default)]
 pub struct StoreHealth {
-    shared: Arc<FatalErrors>,
+    errors: Arc<FatalErrors>,
 }
 
 /// The message of the first error of each fatal kind.
@@ -33,12 +33,12 @@ impl StoreHealth {
     /// Records `error` if it reports corrupt data or data from a newer build, and ignores any other
     /// error. Only the first error of each kind is retained.
     pub fn record_bad_data(&self, error: &StoreError) {
-        if matches!(error, StoreError::Newer(_)) && self.shared.newer.set(error.to_string()).is_ok()
+        if matches!(error, StoreError::Newer(_)) && self.errors.newer.set(error.to_string()).is_ok()
         {
             tracing::error!(%error, "this master's program is too old for its cluster: it stops");
         }
         if matches!(error, StoreError::Corrupt { .. })
-            && self.shared.corrupt.set(error.to_string()).is_ok()
+            && self.errors.corrupt.set(error.to_string()).is_ok()
         {
             tracing::error!(
                 %error,
@@ -54,7 +54,7 @@ impl StoreHealth {
             self.record_bad_data(error);
             return;
         }
-        if self.shared.failed.set(error.to_string()).is_ok() {
+        if self.errors.failed.set(error.to_string()).is_ok() {
             tracing::error!(%error, "this master's disk takes no more writes: it stops");
         }
     }
@@ -62,27 +62,27 @@ impl StoreHealth {
     /// Returns the first corruption error, or `None` if there was none. A master with corrupt data
     /// has to rejoin the cluster.
     pub fn corruption(&self) -> Option<String> {
-        self.shared.corrupt.get().cloned()
+        self.errors.corrupt.get().cloned()
     }
 
     /// Returns the error of the first failed write, or `None` if there was none. The master can be
     /// restarted once the reported problem is fixed.
     pub fn write_failure(&self) -> Option<String> {
-        self.shared.failed.get().cloned()
+        self.errors.failed.get().cloned()
     }
 
     /// Returns the first error about data that only a newer build understands, or `None` if there
     /// was none. After an upgrade, the master continues with all of its data.
     pub fn newer_build_error(&self) -> Option<String> {
-        self.shared.newer.get().cloned()
+        self.errors.newer.get().cloned()
     }
 
     /// Returns whether corruption, a failed write or data from a newer build has been recorded. The
     /// master must then stop.
     pub fn has_fatal_error(&self) -> bool {
-        self.shared.newer.get().is_some()
-            || self.shared.corrupt.get().is_some()
-            || self.shared.failed.get().is_some()
+        self.errors.newer.get().is_some()
+            || self.errors.corrupt.get().is_some()
+            || self.errors.failed.get().is_some()
     }
 
     /// Returns `result` unchanged, after recording its error if that reports corrupt data or data

@@ -69,7 +69,7 @@ pub(crate) struct RenderHost {
     pub secrets: Secrets,
     pub reads: Mutex<Reads>,
     /// The permit under the limit on renderings that compute at the same time.
-    pub turn: RenderPermit,
+    pub render_permit: RenderPermit,
     /// The master's single permit for a large decoded pillar, held once this rendering has such a
     /// pillar in memory.
     pub large_permit: Mutex<Option<OwnedSemaphorePermit>>,
@@ -88,7 +88,7 @@ impl RenderHost {
     /// Calls `run`, which waits for an external program such as `curl`. Meanwhile this rendering
     /// does not count against the limit on renderings that compute at the same time.
     pub(crate) fn wait_for<T>(&self, run: impl FnOnce(&Programs) -> T) -> T {
-        self.turn.yield_during(&self.master.programs.0, || run(&self.master.programs))
+        self.render_permit.yield_during(&self.master.programs.0, || run(&self.master.programs))
     }
 
     /// Returns the minion's data for Salt's Python code: its grains, its options, and `pillar` with

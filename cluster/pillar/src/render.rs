@@ -147,7 +147,7 @@ impl Rendering {
             inputs,
             secrets,
             reads: Mutex::default(),
-            turn: permit,
+            render_permit: permit,
             large_permit: Mutex::default(),
             target_budget: Mutex::default(),
         };
@@ -280,7 +280,7 @@ impl Rendering {
         let subject = self.host.subject(&map_of::<&str>([]));
         let tree = self.perform(WorkerTask::Render { subject, environment: None, key: None })?;
         if tree.weight > LIGHT_BYTES_MAX {
-            self.host.turn.hold();
+            self.host.render_permit.hold();
         }
         Ok(Some(tree.data))
     }
@@ -395,7 +395,7 @@ impl PillarBuilder<'_> {
             key,
         })?;
         if tree.weight > LIGHT_BYTES_MAX {
-            host.turn.hold();
+            host.render_permit.hold();
         }
 
         // Keep the large-pillar permit only for a large result. The `hold` above has then pinned

@@ -60,7 +60,7 @@ enum Phase {
     /// The request was sent at time `since` to the master with index `master`, which had then
     /// booted `boot` times. The reply is outstanding, and `ticket` identifies it in `requests`.
     AwaitingReply {
-        wish: Box<PendingOperation>,
+        operation: Box<PendingOperation>,
         requests: Rc<RequestQueue>,
         master: usize,
         boot: u64,
@@ -68,7 +68,7 @@ enum Phase {
         since: Duration,
     },
     /// An attempt failed, and the request is sent again at `until`.
-    Backoff { wish: Box<PendingOperation>, until: Duration },
+    Backoff { operation: Box<PendingOperation>, until: Duration },
 }
 
 /// A copy of a request that was sent to a second master at the same time. Its reply must be
@@ -89,7 +89,7 @@ pub struct Operator {
     /// The minion keys to decide on before any job is submitted. `true` accepts the key and `false`
     /// rejects it.
     keys: Vec<(MinionId, bool)>,
-    load: OperatorWorkload,
+    workload: OperatorWorkload,
     history: History,
 }
 
@@ -126,7 +126,7 @@ impl Operator {
             phase,
             duplicates: Vec::new(),
             keys,
-            load: workload,
+            workload,
             history,
         }
     }
@@ -155,11 +155,18 @@ impl Operator {
                 Some(operation) => self.send_request(operation, now, masters),
                 None => Phase::Idle { until },
             },
-            Phase::Backoff { wish: operation, until } if now < until => {
-                Phase::Backoff { wish: operation, until }
+            Phase::Backoff { operation, until } if now < until => {
+                Phase::Backoff { operation, until }
             }
-            Phase::Backoff { wish: operation, .. } => self.send_request(operation, now, masters),
-            Phase::AwaitingReply { wish: mut operation, requests, master, boot, ticket, since } => {
+            Phase::Backoff { operation, .. } => self.send_request(operation, now, masters),
+            Phase::AwaitingReply {
+                operation: mut operation,
+                requests,
+                master,
+                boot,
+                ticket,
+                since,
+            } => {
                 match requests.take_response(ticket) {
                     Some(response) => self.handle_response(operation, response, now),
                     // The master has restarted or is too slow, so the outcome is unknown.
@@ -169,14 +176,9 @@ impl Operator {
                         operation.may_have_applied = true;
                         self.back_off(operation, now)
                     }
-                    None => Phase::AwaitingReply {
-                        wish: operation,
-                        requests,
-                        master,
-                        boot,
-                        ticket,
-                        since,
-                    },
+                    None => {
+                        Phase::AwaitingReply { operation, requests, master, boot, ticket, since }
+                    }
                 }
             }
         };
@@ -186,9 +188,7 @@ impl Operator {
     /// with an unknown outcome.
     pub fn give_up(&mut self) {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle { until: Duration::MAX });
-        if let Phase::AwaitingReply { wish: operation, .. }
-        | Phase::Backoff { wish: operation, .. } = phase
-        {
+        if let Phase::AwaitingReply { operation, .. } | Phase::Backoff { operation, .. } = phase {
             self.record(*operation, false, LogIndex(0), NEVER);
         }
     }
@@ -227,7 +227,7 @@ impl Operator {
         // Draw the job's targets, kind, duration and time to live. A pure job has no side effects,
         // so it is safe to run twice.
         let request = random_request_id(&mut self.rng);
-        let all = &self.load.minions;
+        let all = &self.workload.minions;
         let count = self.rng.random_range(1..=all.len());
         let minions: BTreeSet<String> = all.sample(&mut self.rng, count).cloned().collect();
         let expression = minions.iter().cloned().collect::<Vec<_>>().join(",");
@@ -237,10 +237,10 @@ impl Operator {
             if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
 
         // Some jobs are batches.
-        let is_batch = self.load.batches
-            && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
+        let is_batch = self.workload.batches
+            && self.rng.random_bool(if self.workload.short_slots { 0.9 } else { 0.2 });
         let batch = is_batch.then(|| {
-            let size_max = if self.load.short_slots { 2 } else { 3 };
+            let size_max = if self.workload.short_slots { 2 } else { 3 };
             let size = BatchSize::Minions(self.rng.random_range(1..=size_max));
             let wait_ms = self.rng.random_range(0..100);
             Batch { size, wait_ms, failhard: false }
@@ -249,7 +249,7 @@ impl Operator {
         // The minions of a batch run one after another, so the job is made shorter. A slot is a
         // minion's turn in the batch. With `short_slots`, slots time out quickly, and many jobs
         // outlast them on purpose.
-        let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
+        let (ttl_ms, seconds) = match (is_batch, self.workload.short_slots) {
             (false, _) => (ttl_ms, seconds),
             (true, false) => (TTL_MS, seconds / 10.0),
             (true, true) => {
@@ -259,7 +259,7 @@ impl Operator {
             }
         };
 
-        let (function, argument) = match (pure, self.load.applies_states) {
+        let (function, argument) = match (pure, self.workload.applies_states) {
             (true, _) => ("test.echo", "here".into()),
             (false, true) => ("state.apply", crate::state_runs::SLS.into()),
             (false, false) => ("test.sleep", seconds.into()),
@@ -313,7 +313,7 @@ impl Operator {
         self.maybe_send_duplicate(&mut operation, master, &running, masters);
         let ticket = requests.send(operation.message.clone());
         let boot = masters[master].boots.get();
-        Phase::AwaitingReply { wish: operation, requests, master, boot, ticket, since: now }
+        Phase::AwaitingReply { operation, requests, master, boot, ticket, since: now }
     }
 
     /// Sometimes sends the same request to a running master other than `first`. The operation may
@@ -325,7 +325,7 @@ impl Operator {
         running: &[usize],
         masters: &[Rc<Master>],
     ) {
-        if !self.load.duplicates_requests || !self.rng.random_bool(DUPLICATE_PROBABILITY) {
+        if !self.workload.duplicates_requests || !self.rng.random_bool(DUPLICATE_PROBABILITY) {
             return;
         }
 
@@ -365,7 +365,7 @@ impl Operator {
     /// Returns the phase in which the operation is retried after a random delay.
     fn back_off(&mut self, operation: Box<PendingOperation>, now: Duration) -> Phase {
         let until = now + Duration::from_millis(self.rng.random_range(20..500));
-        Phase::Backoff { wish: operation, until }
+        Phase::Backoff { operation, until }
     }
 
     /// Handles a master's response, and returns the next phase. The operation is either retried, or

@@ -203,7 +203,7 @@ impl PermissionAttack<'_> {
         }
     }
 
-    async fn ask(
+    async fn request_as(
         &mut self,
         login: &Login,
         line: &str,
@@ -254,7 +254,7 @@ impl PermissionAttack<'_> {
                 // An anonymous client must be refused, except on public routes.
                 let line = format!("{method} {path}?{query}");
                 let leaks_secret = |response: &str| response.contains(SECRET);
-                let (status, response) = self.ask(&Login::default(), &line, body).await?;
+                let (status, response) = self.request_as(&Login::default(), &line, body).await?;
                 let is_refused =
                     matches!(status, 401 | 403) || response.contains("location: /ui/login");
                 self.record(
@@ -267,7 +267,7 @@ impl PermissionAttack<'_> {
 
                 // The restricted operator may only read. It must see neither the secret nor the
                 // victim's id, unless the request itself contained that id.
-                let (status, response) = self.ask(restricted, &line, body).await?;
+                let (status, response) = self.request_as(restricted, &line, body).await?;
                 let is_allowed = method == "GET" && !ADMIN_ONLY_ROUTES.contains(&route);
                 let leaks_victim_id =
                     status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
@@ -278,7 +278,7 @@ impl PermissionAttack<'_> {
 
                 // Count the requests that reveal the secret to a user who may see it.
                 if method == "GET" {
-                    let (_, response) = self.ask(viewer, &line, body).await?;
+                    let (_, response) = self.request_as(viewer, &line, body).await?;
                     revealing_requests += usize::from(leaks_secret(&response));
                 }
             }
@@ -335,7 +335,7 @@ impl PermissionAttack<'_> {
         // Submit each job and compare the response with the expectation.
         for (job, granted) in jobs {
             let body = serde_json::to_string(&job)?;
-            let (status, response) = self.ask(restricted, "POST /v1/jobs", &body).await?;
+            let (status, response) = self.request_as(restricted, "POST /v1/jobs", &body).await?;
             let as_expected =
                 if granted { status == 200 && !response.contains(VICTIM) } else { status == 403 };
             self.record(as_expected, format!("operator: {body}: {status}"));

@@ -66,11 +66,11 @@ impl Report {
         // and `kept` those that it left open.
         for kind in &self.kinds {
             let strikes = self.strikes.get(kind).copied().unwrap_or_default();
-            if strikes.done + strikes.cut == 0 {
+            if strikes.done + strikes.closed == 0 {
                 violations.push(format!("{kind}: it never struck, {strikes:?}"));
             }
-            if strikes.kept > 0 {
-                violations.push(format!("{kind}: {} were not ended in time", strikes.kept));
+            if strikes.left_open > 0 {
+                violations.push(format!("{kind}: {} were not ended in time", strikes.left_open));
             }
         }
 
@@ -99,7 +99,7 @@ impl fmt::Display for Report {
             "attack", "done", "cut", "kept", "unreached"
         )?;
         for (kind, strikes) in &self.strikes {
-            let StrikeCounts { done, cut, kept, unreached } = strikes;
+            let StrikeCounts { done, closed: cut, left_open: kept, unreached } = strikes;
             writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {kept:>6} {unreached:>10}")?;
         }
 
@@ -149,7 +149,7 @@ mod tests {
         Report {
             seconds: 1,
             permissions: PermissionResults::default(),
-            strikes: [("silence", StrikeCounts { cut: 3, ..StrikeCounts::default() })].into(),
+            strikes: [("silence", StrikeCounts { closed: 3, ..StrikeCounts::default() })].into(),
             kinds: vec!["silence"],
             jobs: JobStats { attempted: 2, completed: 2, ..JobStats::default() },
             memory: vec![MemoryUse { before: 10, peak: 20, after: 15 }],
@@ -179,7 +179,10 @@ mod tests {
         check(&|report| report.memory[0].peak = 20 + GROWTH_KIB_MAX, "grew by");
         check(&|report| report.sessions.1.clear(), "the session of minion-1");
         check(&|report| report.strikes.clear(), "never struck");
-        check(&|report| report.strikes.entry("silence").or_default().kept = 1, "not ended in time");
+        check(
+            &|report| report.strikes.entry("silence").or_default().left_open = 1,
+            "not ended in time",
+        );
         check(&|report| report.dead = Some("master-1".into()), "a process ended");
     }
 }

@@ -51,9 +51,9 @@ pub struct StrikeCounts {
     /// The number of attempts that the attacker finished by itself.
     pub done: u64,
     /// The number of attempts whose connection the master closed.
-    pub cut: u64,
+    pub closed: u64,
     /// The number of attempts whose connection the master should have closed but left open.
-    pub kept: u64,
+    pub left_open: u64,
     /// The number of attempts that did not reach the master.
     pub unreached: u64,
 }
@@ -97,8 +97,8 @@ impl Testbed {
         let strikes = strikes.entry(name).or_default();
         match outcome {
             StrikeOutcome::Done => strikes.done += 1,
-            StrikeOutcome::Closed => strikes.cut += 1,
-            StrikeOutcome::LeftOpen => strikes.kept += 1,
+            StrikeOutcome::Closed => strikes.closed += 1,
+            StrikeOutcome::LeftOpen => strikes.left_open += 1,
             StrikeOutcome::Unreached => strikes.unreached += 1,
             StrikeOutcome::Cancelled => {}
         }

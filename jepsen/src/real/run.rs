@@ -175,11 +175,11 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     for minion in &workloads.guests[..] {
         // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
         let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
-        workloads.site.history.note("setup", op, 0, workloads.site.now());
+        workloads.client_context.history.note("setup", op, 0, workloads.client_context.now());
     }
 
     // Run the workloads and the faults.
-    let came_up = workloads.site.now();
+    let came_up = workloads.client_context.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
     let (fault_counts, skipped) = match run_phases(mix, options, &mut testbed, &workloads).await {
         // A process no longer starts. Check the history so far, which names that process.
@@ -201,10 +201,10 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
     }
 
     // Let open jobs finish, then record what every master and disk holds.
-    settle::wait_until_settled(&workloads.site).await;
+    settle::wait_until_settled(&workloads.client_context).await;
     settle::read_all(&workloads).await?;
 
-    let history = workloads.site.history.operations();
+    let history = workloads.client_context.history.operations();
     let weather = testbed.net.packet_counts();
     let report = Report::new(
         mix,
@@ -214,7 +214,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Fini
         skipped,
         testbed.power_cycles,
         weather,
-        workloads.site.now(),
+        workloads.client_context.now(),
     );
 
     drop(testbed);
@@ -229,9 +229,9 @@ fn ended_early(
     testbed: &Testbed,
     workloads: &WorkloadContext,
 ) -> FinishedRun {
-    let history = workloads.site.history.operations();
+    let history = workloads.client_context.history.operations();
     let weather = testbed.net.packet_counts();
-    let now = workloads.site.now();
+    let now = workloads.client_context.now();
     let fault_counts = BTreeMap::new();
     let report = Report::new(
         mix,
@@ -271,7 +271,7 @@ async fn run_phases(
 
     // Start the clients and let them work undisturbed at first.
     let quiet = (options.time * QUIET_PERCENT / 100).max(QUIET_MIN);
-    let begun = workloads.site.now();
+    let begun = workloads.client_context.now();
     let mut clients = JoinSet::new();
     workloads.start(mix.workloads, options.readers, &mut clients);
     begin_phase(workloads, "quiet");
@@ -281,7 +281,8 @@ async fn run_phases(
 
     let mut fault_counts: BTreeMap<String, FaultCounts> = BTreeMap::new();
     let mut next = 0;
-    while next < nemeses.len() || workloads.site.now() < begun + options.time.saturating_sub(quiet)
+    while next < nemeses.len()
+        || workloads.client_context.now() < begun + options.time.saturating_sub(quiet)
     {
         // Use the nemeses round-robin. The loop condition gives each at least one turn, even in the
         // shortest run.
@@ -306,7 +307,7 @@ async fn run_phases(
     extend_phase_if_needed(workloads).await;
 
     // Stop the clients and wait for their last operations.
-    workloads.site.stop.cancel();
+    workloads.client_context.stop.cancel();
     let join_clients = async {
         while let Some(joined) = clients.join_next().await {
             joined?;
@@ -332,7 +333,7 @@ async fn run_fault(
     testbed: &mut Testbed,
     workloads: &WorkloadContext,
 ) -> anyhow::Result<bool> {
-    let context = &workloads.site;
+    let context = &workloads.client_context;
     let requested_at = context.now();
     testbed.fault_started_at = None;
     let injection = nemesis.inject(testbed).await;
@@ -376,7 +377,7 @@ async fn run_fault(
 /// On a busy machine faults take longer, while the pauses between them do not.
 async fn extend_phase_if_needed(workloads: &WorkloadContext) {
     for _ in 0..OVERTIME_SECONDS_MAX {
-        if check::has_enough_successes(&workloads.site.history.operations()) {
+        if check::has_enough_successes(&workloads.client_context.history.operations()) {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -391,12 +392,12 @@ async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
 
 /// Records in the history that the named phase begins now.
 fn begin_phase(workloads: &WorkloadContext, phase: &str) {
-    tracing::info!(at_ms = workloads.site.now().as_millis(), "phase {phase}");
-    workloads.site.record(
+    tracing::info!(at_ms = workloads.client_context.now().as_millis(), "phase {phase}");
+    workloads.client_context.record(
         "nemesis",
         Op::Phase { phase: phase.to_owned() },
         OpOutcome::Done(0),
-        workloads.site.now(),
+        workloads.client_context.now(),
     );
 }
 

@@ -57,7 +57,7 @@ pub async fn wait_until_settled(context: &ClientContext) {
 ///
 /// Fails if a master does not answer in time, or if a record on disk is unreadable.
 pub async fn read_all(workloads: &WorkloadContext) -> anyhow::Result<()> {
-    let context = &workloads.site;
+    let context = &workloads.client_context;
 
     // Collect the jobs to read, starting with those that were acknowledged to a client.
     let mut jids = BTreeSet::new();
@@ -135,7 +135,7 @@ async fn read_master(
     jids: &BTreeSet<JobId>,
 ) -> anyhow::Result<()> {
     // The 0 in each record below is its Raft log index, which final reads do not have.
-    let context = &workloads.site;
+    let context = &workloads.client_context;
     let master = &workloads.endpoints[number].master;
     let client = || -> Client { context.client_of(number) };
     let keys =

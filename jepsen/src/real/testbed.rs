@@ -152,7 +152,7 @@ pub struct Testbed {
     pub net: Net,
     /// The state shared with workload clients: the masters' sockets, the run's clock and the
     /// history.
-    pub site: ClientContext,
+    pub context: ClientContext,
     /// The masters that may currently be cut off from a majority.
     pub isolated: IsolatedMasters,
     /// The seeded random number generator that nemeses use.
@@ -247,7 +247,7 @@ impl Testbed {
             swarm: None,
             disks,
             net,
-            site: context,
+            context,
             isolated: IsolatedMasters::default(),
             rng,
             layout,
@@ -329,13 +329,13 @@ impl Testbed {
     /// Returns the cluster status as master `number` reports it, or `None` if the request fails or
     /// times out.
     pub async fn status(&self, number: usize) -> Option<ClusterStatus> {
-        status_of(&self.site, number).await
+        status_of(&self.context, number).await
     }
 
     /// Returns the index of the leader, as reported by the masters with the highest term. Returns
     /// `None` if none of them knows a leader.
     pub async fn leader(&self) -> Option<usize> {
-        let name = leader_of(&self.site).await?.0;
+        let name = leader_of(&self.context).await?.0;
         self.cluster.fleet.masters.iter().position(|master| master.name == name)
     }
 
@@ -343,12 +343,16 @@ impl Testbed {
     ///
     /// Fails if there is none after [`UP_TIMEOUT`].
     pub async fn wait_for_leader(&self) -> anyhow::Result<usize> {
-        let deadline = self.site.now() + UP_TIMEOUT;
+        let deadline = self.context.now() + UP_TIMEOUT;
         loop {
             if let Some(leader) = self.leader().await {
                 return Ok(leader);
             }
-            ensure!(self.site.now() < deadline, "no master leads for {} s", UP_TIMEOUT.as_secs());
+            ensure!(
+                self.context.now() < deadline,
+                "no master leads for {} s",
+                UP_TIMEOUT.as_secs()
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -415,7 +419,7 @@ impl Testbed {
     /// Gaps in availability are measured from this moment, so they do not include the time that the
     /// nemesis spent choosing its victims.
     pub fn mark_fault_start(&mut self) {
-        let now = self.site.now();
+        let now = self.context.now();
         self.fault_started_at.get_or_insert(now);
     }
 
@@ -430,7 +434,7 @@ impl Testbed {
     ///
     /// Fails if the process cannot be spawned.
     pub fn start(&mut self, number: usize) -> anyhow::Result<()> {
-        self.pending_restarts.insert(number, self.site.now());
+        self.pending_restarts.insert(number, self.context.now());
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
@@ -488,7 +492,7 @@ impl Testbed {
     /// Records in the history that a master or minion did not come up or exited unexpectedly.
     pub fn record_process_failure(&self, member: &str, reason: String) {
         let op = Op::Restart { member: member.to_owned(), cause: Some(reason) };
-        self.site.record("nemesis", op, OpOutcome::Refused, self.site.now());
+        self.context.record("nemesis", op, OpOutcome::Refused, self.context.now());
     }
 
     /// Ends a fault: starts every stopped master, waits until all masters serve, and then starts
@@ -532,7 +536,7 @@ impl Testbed {
             // process.
             if let Some(started) = self.pending_restarts.remove(&number) {
                 let op = Op::Restart { member: self.name(number), cause: None };
-                self.site.record("nemesis", op, OpOutcome::Done(0), started);
+                self.context.record("nemesis", op, OpOutcome::Done(0), started);
             }
         }
 

@@ -71,13 +71,13 @@ pub(super) enum Standby {
     Waiting { at: Option<Duration> },
     /// The minion is dialling a master for the second session.
     Dialling {
-        wanted: StandbyTarget,
+        target: StandbyTarget,
         purpose: StandbyPurpose,
         attempt: BoxFuture<'static, Result<Session, DialError>>,
     },
     /// The master that the minion is moving to is busy, and has told it to dial again at the time
     /// `at`. The move must be complete by the time `by`.
-    Scheduled { wanted: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
+    Scheduled { target: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
     /// The second session is open. `accepted` is whether its master has confirmed the minion's key.
     /// `review` is the time at which the choice of master is next checked.
     Open { connection: Box<Connection>, purpose: StandbyPurpose, accepted: bool, review: Duration },
@@ -116,7 +116,7 @@ impl AgentLoop {
         }
 
         // Dial a busy master again when its time slot has come.
-        if let Standby::Scheduled { wanted: target, reason, at, by } = &self.standby
+        if let Standby::Scheduled { target, reason, at, by } = &self.standby
             && now >= *at
         {
             let target = target.clone();
@@ -289,7 +289,7 @@ impl AgentLoop {
 
     fn dial_standby(&mut self, wanted: StandbyTarget, purpose: StandbyPurpose) {
         let attempt = dial_master(&mut self.core, &wanted.address);
-        self.standby = Standby::Dialling { wanted, purpose, attempt };
+        self.standby = Standby::Dialling { target: wanted, purpose, attempt };
     }
 
     /// Handles the result of dialling a master for the second session. Attaches if a suitable
@@ -299,7 +299,7 @@ impl AgentLoop {
     /// takeover, which is to replace the primary session by the deadline `by`.
     pub(super) fn handle_standby_dialled(&mut self, result: Result<Session, DialError>) {
         let now = self.core.io.clock.monotonic();
-        let Standby::Dialling { wanted: target, purpose, .. } =
+        let Standby::Dialling { target, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return;
@@ -317,7 +317,7 @@ impl AgentLoop {
                 let at = self.core.candidates.handle_slot(&target.address, slot, now, random);
                 self.standby = match purpose {
                     StandbyPurpose::Takeover { reason, by } if at < by => {
-                        Standby::Scheduled { wanted: target, reason, at, by }
+                        Standby::Scheduled { target, reason, at, by }
                     }
                     StandbyPurpose::Takeover { .. } => {
                         tracing::info!(
@@ -615,7 +615,7 @@ impl AgentLoop {
             return;
         }
 
-        if let Standby::Scheduled { wanted: target, reason, by, .. } = &mut self.standby
+        if let Standby::Scheduled { target, reason, by, .. } = &mut self.standby
             && request.to.is_none_or(|to| to == target.master)
         {
             // The minion is already waiting for a time slot at that master. Dialling early would
@@ -718,7 +718,7 @@ impl AgentLoop {
     /// Turns a dialling attempt for the second session, if there is one, into the attempt for the
     /// primary session. This is used when the primary session is lost.
     pub(super) fn adopt_dialling(&mut self) {
-        if let Standby::Dialling { wanted, attempt, .. } =
+        if let Standby::Dialling { target: wanted, attempt, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         {
             self.attempts += 1;

@@ -167,7 +167,7 @@ pub(super) fn score(minion: &str, master: &str, weight: u32) -> f64 {
 mod tests {
     use super::*;
 
-    fn place(master: u64, region: &str, zone: &str) -> MasterLocation {
+    fn master_at(master: u64, region: &str, zone: &str) -> MasterLocation {
         MasterLocation {
             master: MasterId(master),
             region: region.into(),
@@ -183,26 +183,26 @@ mod tests {
     #[test]
     fn region_and_zone_labels_determine_nearness() {
         for (home, place, tier) in [
-            (home("eu", "a"), place(1, "eu", "a"), Tier::Zone),
-            (home("eu", "a"), place(1, "eu", "b"), Tier::Region),
-            (home("eu", "a"), place(1, "us", "a"), Tier::Elsewhere),
-            (home("eu", ""), place(1, "eu", ""), Tier::Region),
-            (home("", "a"), place(1, "", "a"), Tier::Zone),
-            (home("", ""), place(1, "", ""), Tier::Elsewhere),
+            (home("eu", "a"), master_at(1, "eu", "a"), Tier::Zone),
+            (home("eu", "a"), master_at(1, "eu", "b"), Tier::Region),
+            (home("eu", "a"), master_at(1, "us", "a"), Tier::Elsewhere),
+            (home("eu", ""), master_at(1, "eu", ""), Tier::Region),
+            (home("", "a"), master_at(1, "", "a"), Tier::Zone),
+            (home("", ""), master_at(1, "", ""), Tier::Elsewhere),
         ] {
             assert_eq!(home.tier(&place), tier, "{home:?} {place:?}");
         }
 
         assert_eq!(
-            separation_between(&place(1, "eu", "a"), &place(2, "eu", "b")),
+            separation_between(&master_at(1, "eu", "a"), &master_at(2, "eu", "b")),
             MasterSeparation::Zones
         );
         assert_eq!(
-            separation_between(&place(1, "eu", "a"), &place(2, "us", "a")),
+            separation_between(&master_at(1, "eu", "a"), &master_at(2, "us", "a")),
             MasterSeparation::Regions
         );
         assert_eq!(
-            separation_between(&place(1, "", ""), &place(2, "", "")),
+            separation_between(&master_at(1, "", ""), &master_at(2, "", "")),
             MasterSeparation::Masters
         );
     }

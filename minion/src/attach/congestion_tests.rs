@@ -4,7 +4,7 @@
 use super::{LivenessAction, LivenessTimeouts, Vitals};
 use std::time::Duration;
 
-const PATIENCE: LivenessTimeouts = LivenessTimeouts {
+const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(3),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
@@ -14,7 +14,7 @@ const PATIENCE: LivenessTimeouts = LivenessTimeouts {
 /// Simulates a subscribed session that gets no pong and no keepalive, and calls `each_second` once
 /// per second. Returns the second in which the minion gives up on the master, and the reason.
 fn run_until_gone(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
-    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    let mut vitals = Vitals::new(TIMEOUTS, Duration::ZERO);
     vitals.handle_subscribed(Duration::ZERO);
 
     for second in 0..1_000 {
@@ -61,7 +61,7 @@ fn a_download_from_another_master_extends_the_wait_for_a_pong_by_a_bounded_time(
 
 #[test]
 fn chunks_of_messages_that_arrive_quickly_are_no_congestion() {
-    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    let mut vitals = Vitals::new(TIMEOUTS, Duration::ZERO);
     for second in 0..5 {
         let now = Duration::from_secs(second);
         assert!(!vitals.handle_chunk(now));
@@ -72,7 +72,7 @@ fn chunks_of_messages_that_arrive_quickly_are_no_congestion() {
 
 #[test]
 fn a_pong_that_waited_behind_a_download_measures_no_round_trip() {
-    let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
+    let mut vitals = Vitals::new(TIMEOUTS, Duration::ZERO);
     assert_eq!(vitals.poll(Duration::from_secs(3)), LivenessAction::Ping(1));
     vitals.handle_congestion(Duration::from_secs(4));
     assert_eq!(vitals.handle_pong(1, true, Duration::from_secs(5)), None);

@@ -10,7 +10,7 @@ use saltern_wire::master::{Certificate, Endpoints, MasterRecord, MasterState, Ro
 use saltern_wire::{ClusterId, LogicalTime, MasterId, MinionId};
 use std::collections::BTreeMap;
 
-const PATIENCE: LivenessTimeouts = LivenessTimeouts {
+const TIMEOUTS: LivenessTimeouts = LivenessTimeouts {
     ping_interval: Duration::from_secs(2),
     ping_timeout: Duration::from_secs(6),
     keepalive_silence_max: Duration::from_secs(12),
@@ -426,7 +426,7 @@ fn the_master_list_adds_and_removes_addresses_but_configured_ones_stay() {
 /// Returns the vitals of a new session in which the master has reported the key as not accepted, so
 /// that only pongs are expected from it.
 fn vitals() -> Vitals {
-    let mut vitals = Vitals::new(PATIENCE, seconds(0));
+    let mut vitals = Vitals::new(TIMEOUTS, seconds(0));
     vitals.handle_key_status(false, seconds(0));
     vitals
 }
@@ -446,12 +446,12 @@ fn gone_at(mut vitals: Vitals) -> Option<Duration> {
 #[test]
 fn a_master_that_answers_pings_and_gives_nothing_else_is_left() {
     assert_eq!(
-        gone_at(Vitals::new(PATIENCE, seconds(0))),
+        gone_at(Vitals::new(TIMEOUTS, seconds(0))),
         Some(KEY_STATUS_WITHIN),
         "the master never reports the key status"
     );
 
-    let mut accepted = Vitals::new(PATIENCE, seconds(0));
+    let mut accepted = Vitals::new(TIMEOUTS, seconds(0));
     accepted.handle_key_status(true, seconds(1));
     assert_eq!(
         gone_at(accepted),
@@ -581,7 +581,7 @@ fn keepalives_postpone_pings_by_a_bounded_time() {
     // Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the
     // seconds in which the minion sends a ping.
     let pings = |keepalive_seconds: u64, ping_interval: Duration| {
-        let mut vitals = Vitals::new(LivenessTimeouts { ping_interval, ..PATIENCE }, seconds(0));
+        let mut vitals = Vitals::new(LivenessTimeouts { ping_interval, ..TIMEOUTS }, seconds(0));
         vitals.handle_subscribed(seconds(0));
 
         let has_quorum = true;
@@ -708,7 +708,7 @@ fn the_minion_waits_for_a_reserved_slot_and_counts_no_failure() {
 
 #[test]
 fn keepalives_set_the_reconnect_window_up_to_a_limit() {
-    let mut vitals = Vitals::new(PATIENCE, seconds(0));
+    let mut vitals = Vitals::new(TIMEOUTS, seconds(0));
     assert_eq!(
         vitals.reconnect_window(),
         Duration::ZERO,

@@ -152,7 +152,7 @@ impl ForwardingFixture {
 
     /// Counts the minion's attempts to connect to the masters' own addresses, which it cannot
     /// reach.
-    fn dials_of_own_addresses(&self) -> usize {
+    fn count_direct_dials(&self) -> usize {
         self.network
             .state
             .lock()
@@ -208,7 +208,7 @@ async fn the_standby_session_is_with_another_master_and_takes_over() {
             BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(),
             3
         );
-        assert_eq!(fixture.dials_of_own_addresses(), 0, "{addresses:?}");
+        assert_eq!(fixture.count_direct_dials(), 0, "{addresses:?}");
         minion.stop().await;
     }
 }
@@ -226,7 +226,7 @@ async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
 
         let minion = fixture.start(addresses, false);
         wait_for_status(&minion, 1, |_| true).await;
-        assert_eq!(fixture.dials_of_own_addresses(), 0, "{addresses:?}");
+        assert_eq!(fixture.count_direct_dials(), 0, "{addresses:?}");
         minion.stop().await;
     }
 }

@@ -136,7 +136,7 @@ impl TimeProvider for FixedValidationTime {
 }
 
 /// Returns whether the ed25519 public key in `certificate` has this `fingerprint`.
-fn holds(certificate: &CertificateDer<'_>, fingerprint: Fingerprint) -> bool {
+fn has_key_fingerprint(certificate: &CertificateDer<'_>, fingerprint: Fingerprint) -> bool {
     fingerprint_of(certificate) == Some(fingerprint)
 }
 
@@ -166,8 +166,9 @@ impl ServerCertVerifier for PinnedCaVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         // The server sends the CA's certificate in its chain. Find it by its fingerprint.
-        let Some(ca) =
-            intermediates.iter().find(|certificate| holds(certificate, self.fingerprint))
+        let Some(ca) = intermediates
+            .iter()
+            .find(|certificate| has_key_fingerprint(certificate, self.fingerprint))
         else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };

@@ -46,7 +46,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// tracks which masters are down and which changes must be undone.
 pub struct StepExecutor {
     /// The handle for reaching the masters and for recording the drill's actions and observations.
-    pub watcher: ProbeContext,
+    pub context: ProbeContext,
     /// The masters that the drill has currently taken down or cut off.
     pub downed: DownedMasters,
     /// The rule for how many voters must stay up.
@@ -54,7 +54,7 @@ pub struct StepExecutor {
     /// The cluster-wide changes that still have to be undone.
     pub pending_undos: PendingUndos,
     /// The minion whose key the drill may revoke, if the operator named one.
-    pub sacrifice: Option<String>,
+    pub revocable_minion: Option<String>,
     /// The names of all masters.
     pub masters: Vec<String>,
     /// The first failure that stopped the drill's steps, if any.
@@ -76,19 +76,19 @@ impl StepExecutor {
     /// until all the faults that they injected have ended. If a step fails, records the failure and
     /// skips the remaining steps.
     pub async fn perform(&self, steps: &[Step]) {
-        let began = self.watcher.elapsed_ms();
+        let began = self.context.elapsed_ms();
         let mut fault_tasks = JoinSet::new();
         for step in steps {
             if let Some(start_ms) = step.at_ms {
-                let elapsed_ms = self.watcher.elapsed_ms().saturating_sub(began);
+                let elapsed_ms = self.context.elapsed_ms().saturating_sub(began);
                 tokio::time::sleep(Duration::from_millis(start_ms.saturating_sub(elapsed_ms)))
                     .await;
             }
 
-            self.watcher.remark(step.description.clone()).await;
+            self.context.remark(step.description.clone()).await;
             if let Err(error) = self.perform_step(step, &mut fault_tasks).await {
                 self.fail(AbortReason::Action(format!("{}: {error}", step.description)));
-                self.watcher.remark(format!("that could not be done: {error}")).await;
+                self.context.remark(format!("that could not be done: {error}")).await;
                 break;
             }
         }
@@ -115,8 +115,8 @@ impl StepExecutor {
             ActionKind::RotateSecret => self.rotate_secrets(step).await,
             ActionKind::Revoke => self.revoke(step, duration).await,
             ActionKind::Restore => {
-                let note = restore::verify_backup(&self.watcher).await.map_err(step_error)?;
-                self.watcher.record(note).await;
+                let note = restore::verify_backup(&self.context).await.map_err(step_error)?;
+                self.context.record(note).await;
                 Ok(())
             }
             ActionKind::Wait => {
@@ -129,7 +129,7 @@ impl StepExecutor {
     /// Builds the request that injects `fault` into a master for `duration_ms` (at least 1 ms).
     fn inject_request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
         DrillRequest::Inject {
-            drill: self.watcher.drill.clone(),
+            drill: self.context.drill.clone(),
             fault: fault.clone(),
             duration_ms: duration_ms.max(1),
         }
@@ -162,13 +162,13 @@ impl StepExecutor {
         fault_tasks: &mut JoinSet<()>,
     ) -> Result<(), ClientError> {
         self.mark_down_if_safe(&step.masters)?;
-        let from_ms = self.watcher.elapsed_ms();
+        let from_ms = self.context.elapsed_ms();
         self.record_fault_start(from_ms, step).await;
 
         // Remember each master's start time, to recognize the new process after a crash.
         let injections = step.faults.iter().map(|(master_name, fault)| async move {
-            let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
-            self.watcher
+            let old_start_us = self.context.clients.view(master_name).await?.started_us;
+            self.context
                 .clients
                 .send(master_name, &self.inject_request(fault, step.for_ms))
                 .await?;
@@ -177,7 +177,7 @@ impl StepExecutor {
 
         for injected in futures::future::join_all(injections).await {
             let (master_name, old_start_us) = injected?;
-            let watcher = self.watcher.clone();
+            let watcher = self.context.clone();
             let downed = self.downed.clone();
             let step = step.clone();
             fault_tasks.spawn(async move {
@@ -220,17 +220,17 @@ impl StepExecutor {
             self.mark_down_if_safe(&step.masters)?;
         }
 
-        let from_ms = self.watcher.elapsed_ms();
+        let from_ms = self.context.elapsed_ms();
         self.record_fault_start(from_ms, step).await;
         let injections = step.faults.iter().map(|(master_name, fault)| async move {
-            self.watcher.clients.send(master_name, &self.inject_request(fault, step.for_ms)).await
+            self.context.clients.send(master_name, &self.inject_request(fault, step.for_ms)).await
         });
         for injected in futures::future::join_all(injections).await {
             drop(injected?);
         }
 
         // In the background, wait for the fault's duration and then until no master reports it.
-        let watcher = self.watcher.clone();
+        let watcher = self.context.clone();
         let downed = self.downed.clone();
         let step = step.clone();
         fault_tasks.spawn(async move {
@@ -271,19 +271,19 @@ impl StepExecutor {
     /// masters running.
     async fn restart(&self, step: &Step) -> Result<(), ClientError> {
         for (master_name, fault) in &step.faults {
-            let from_ms = self.watcher.elapsed_ms();
-            let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
+            let from_ms = self.context.elapsed_ms();
+            let old_start_us = self.context.clients.view(master_name).await?.started_us;
             self.mark_down_if_safe(std::slice::from_ref(master_name))?;
 
             // A restart has no duration, so pass the minimum of 1 ms.
-            self.watcher.clients.send(master_name, &self.inject_request(fault, 1)).await?;
-            let to_ms = wait_until_back(&self.watcher, master_name, Some(old_start_us)).await;
+            self.context.clients.send(master_name, &self.inject_request(fault, 1)).await?;
+            let to_ms = wait_until_back(&self.context, master_name, Some(old_start_us)).await;
             self.downed.mark_up(std::slice::from_ref(master_name));
 
             let kind = "restart".to_owned();
             let masters = vec![master_name.clone()];
             let words = format!("{master_name} was restarted in order");
-            self.watcher
+            self.context
                 .record(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
                 .await;
 
@@ -295,11 +295,11 @@ impl StepExecutor {
                 return Err(step_error(message));
             }
 
-            self.watcher.remark(words).await;
+            self.context.remark(words).await;
 
             // Restart the next master only after this one has rejoined and caught up.
             if let Err(problem) =
-                crate::health::wait_until_healthy(&self.watcher.clients, COMEBACK_TIMEOUT, None)
+                crate::health::wait_until_healthy(&self.context.clients, COMEBACK_TIMEOUT, None)
                     .await
             {
                 return Err(step_error(format!(
@@ -315,14 +315,14 @@ impl StepExecutor {
     /// if it names none.
     async fn transfer_leadership(&self, step: &Step) -> Result<(), ClientError> {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
-        let from_ms = self.watcher.elapsed_ms();
-        let mut client = self.watcher.clients.any();
+        let from_ms = self.context.elapsed_ms();
+        let mut client = self.context.clients.any();
         let response = with_request_timeout(
             REQUEST_TIMEOUT * 3,
             client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request),
         )
         .await?;
-        self.watcher.remark(format!("{} leads", response.value.to)).await;
+        self.context.remark(format!("{} leads", response.value.to)).await;
         self.record_completed_step(from_ms, step, vec![response.value.to]).await;
         Ok(())
     }
@@ -332,15 +332,15 @@ impl StepExecutor {
         let kind = step.kind.name().to_owned();
         let masters = step.masters.clone();
         let words = step.description.clone();
-        self.watcher.record(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
+        self.context.record(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
     /// Records that `step` affected `masters` from `from_ms` until now.
     async fn record_completed_step(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
-        let to_ms = Some(self.watcher.elapsed_ms());
+        let to_ms = Some(self.context.elapsed_ms());
         let kind = step.kind.name().to_owned();
         let words = step.description.clone();
-        self.watcher.record(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
+        self.context.record(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
     /// Tells all masters that are up how to undo a cluster-wide change, before it is made. They can
@@ -353,21 +353,21 @@ impl StepExecutor {
         // A master that is down gets the list of undos later, when the drill next renews its lease
         // there.
         let up: Vec<String> = self
-            .watcher
+            .context
             .clients
             .names()
             .into_iter()
             .filter(|master_name| !down.contains(master_name))
             .collect();
         let requests =
-            up.iter().map(|master_name| self.watcher.clients.send(master_name, &renewal));
+            up.iter().map(|master_name| self.context.clients.send(master_name, &renewal));
         futures::future::try_join_all(requests).await.map(drop)
     }
 
     /// Undoes a cluster-wide change now and removes it from the pending undos, so that the end of
     /// the drill need not undo it.
     async fn undo(&self, undo: &UndoStep) -> Result<(), ClientError> {
-        undo::perform(undo, &self.watcher.clients, SETTLE_TIMEOUT).await?;
+        undo::perform(undo, &self.context.clients, SETTLE_TIMEOUT).await?;
         self.pending_undos.remove(undo);
         Ok(())
     }
@@ -375,10 +375,10 @@ impl StepExecutor {
     /// Drains the masters that `step` names, which moves their minions to other masters. Waits for
     /// `duration`, and then lets them serve minions again.
     async fn drain(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
-        let from_ms = self.watcher.elapsed_ms();
+        let from_ms = self.context.elapsed_ms();
         for master in &step.masters {
             self.register_undo(UndoStep::Undrain { master: master.clone() }).await?;
-            let mut client = self.watcher.clients.any();
+            let mut client = self.context.clients.any();
             let change = MemberChange::Drain;
             let master = master.clone();
             let request = MemberRequest { change, master, master_list: None, dry_run: false };
@@ -400,8 +400,8 @@ impl StepExecutor {
 
     /// Rotates the cluster's secrets and waits until every master holds the new ones.
     async fn rotate_secrets(&self, step: &Step) -> Result<(), ClientError> {
-        let from_ms = self.watcher.elapsed_ms();
-        let mut client = self.watcher.clients.any();
+        let from_ms = self.context.elapsed_ms();
+        let mut client = self.context.clients.any();
 
         let empty_body = serde_json::json!({});
         let request = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &empty_body);
@@ -411,7 +411,7 @@ impl StepExecutor {
         // lacks its secrets.
         let distributed = async {
             loop {
-                let mut client = self.watcher.clients.any();
+                let mut client = self.context.clients.any();
                 if let Ok(view) = with_request_timeout(
                     REQUEST_TIMEOUT,
                     client.get::<SecretsView>("/v1/cluster/secrets", ""),
@@ -435,7 +435,7 @@ impl StepExecutor {
 
         let view =
             tokio::time::timeout(SETTLE_TIMEOUT, distributed).await.map_err(|_| timed_out())?;
-        self.watcher
+        self.context
             .remark(format!(
                 "the secret number {} is in force on {}",
                 view.epoch,
@@ -450,14 +450,14 @@ impl StepExecutor {
     /// again after `duration`. In between, records whether any master still serves that minion or
     /// runs jobs on it.
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
-        let Some(minion) = self.sacrifice.clone() else {
+        let Some(minion) = self.revocable_minion.clone() else {
             // The operator did not pass `--sacrifice`.
             return Err(step_error("no minion is given up".into()));
         };
 
         // Find the minion's accepted key.
-        let from_ms = self.watcher.elapsed_ms();
-        let mut client = self.watcher.clients.any();
+        let from_ms = self.context.elapsed_ms();
+        let mut client = self.context.clients.any();
         let keys =
             with_request_timeout(REQUEST_TIMEOUT * 3, client.get::<Vec<KeyView>>("/v1/keys", ""))
                 .await?
@@ -482,7 +482,7 @@ impl StepExecutor {
 
         // For `duration`, watch for sessions of the minion and try to send it jobs. Neither task
         // finishes by itself, so the timeout is expected.
-        let at_ms = self.watcher.elapsed_ms();
+        let at_ms = self.context.elapsed_ms();
         let watch = async {
             tokio::join!(
                 self.watch_revoked_sessions(&minion),
@@ -491,9 +491,9 @@ impl StepExecutor {
         };
         let _ = tokio::time::timeout(duration, watch).await;
 
-        let until_ms = Some(self.watcher.elapsed_ms());
+        let until_ms = Some(self.context.elapsed_ms());
         self.undo(&undo).await?;
-        self.watcher.record(Note::Revoked { at_ms, minion, until_ms }).await;
+        self.context.record(Note::Revoked { at_ms, minion, until_ms }).await;
         self.record_completed_step(from_ms, step, Vec::new()).await;
         Ok(())
     }
@@ -509,10 +509,10 @@ impl StepExecutor {
             let path = &path;
             async move {
                 loop {
-                    let mut client = self.watcher.clients.client(master);
+                    let mut client = self.context.clients.client(master);
                     let (minion_view, view) = tokio::join!(
                         with_request_timeout(REQUEST_TIMEOUT, client.get::<MinionView>(path, "")),
-                        self.watcher.clients.view(master)
+                        self.context.clients.view(master)
                     );
                     let is_connected = minion_view.is_ok_and(|response| {
                         response.value.presence == Presence::Connected
@@ -524,10 +524,10 @@ impl StepExecutor {
                             view.unaccepted_minions.iter().any(|id| id.as_str() == minion)
                         })
                     {
-                        let at_ms = self.watcher.elapsed_ms();
+                        let at_ms = self.context.elapsed_ms();
                         let master = master.clone();
                         let minion = minion.to_owned();
-                        self.watcher.record(Note::Served { at_ms, master, minion }).await;
+                        self.context.record(Note::Served { at_ms, master, minion }).await;
                     }
 
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -545,7 +545,7 @@ impl StepExecutor {
             let master = self.masters[round % self.masters.len()].clone();
             let job = jobs::job(TargetKind::List, minion, "test.ping", &[] as &[Value]);
             let job = SubmitJobRequest { ttl_ms: Some(2_000), ..job };
-            probe::submit_and_follow(self.watcher.clone(), JobKind::Revoked, master, job).await;
+            probe::submit_and_follow(self.context.clone(), JobKind::Revoked, master, job).await;
             tokio::time::sleep(POLL_INTERVAL * 5).await;
         }
     }

@@ -75,7 +75,7 @@ pub struct DrillRunner {
     /// The canaries: the minions that receive test jobs during the drill.
     pub canaries: Vec<String>,
     /// The minion whose key the drill may revoke, if the operator named one.
-    pub sacrifice: Option<String>,
+    pub revocable_minion: Option<String>,
     /// The number of minions that were connected before the drill. At least as many must be
     /// connected at its end.
     pub minions: u64,
@@ -165,11 +165,11 @@ impl DrillRunner {
         let abort = CancellationToken::new();
 
         let executor = StepExecutor {
-            watcher: context.clone(),
+            context: context.clone(),
             downed: downed.clone(),
             floor: self.floor.clone(),
             pending_undos: pending_undos.clone(),
-            sacrifice: self.sacrifice.clone(),
+            revocable_minion: self.revocable_minion.clone(),
             masters: self.clients.names(),
             failure: Mutex::default(),
         };
@@ -251,7 +251,7 @@ impl DrillRunner {
     /// plan's steps. Returns early if `abort` is cancelled, or if the cluster is unhealthy before
     /// the first step.
     async fn run_steady_and_injection(&self, executor: &StepExecutor, abort: &CancellationToken) {
-        let context = &executor.watcher;
+        let context = &executor.context;
         context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;

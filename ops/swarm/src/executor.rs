@@ -136,7 +136,7 @@ pub struct HarmlessExecutor {
     inner: InProcess,
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
-    tally: Arc<ExecutionCounters>,
+    counters: Arc<ExecutionCounters>,
     call_scheduler: Arc<CallScheduler>,
     /// One task per running job, which records the job's end before it notifies the agent.
     end_watchers: TaskTracker,
@@ -164,7 +164,7 @@ impl HarmlessExecutor {
             inner: InProcess::new(disk.clone(), outbox.clone(), facts),
             disk,
             outbox,
-            tally: counters,
+            counters,
             call_scheduler,
             end_watchers: TaskTracker::new(),
             minion,
@@ -186,8 +186,8 @@ impl Executor for HarmlessExecutor {
     }
 
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
-        self.tally.record_call(&call, context.clock.as_ref());
-        let counters = self.tally.clone();
+        self.counters.record_call(&call, context.clock.as_ref());
+        let counters = self.counters.clone();
         let run = self.call_scheduler.wait(self.minion).then(move |()| modules::run(context, call));
         run.inspect(move |outcome| counters.record_outcome(outcome)).boxed()
     }
@@ -203,7 +203,7 @@ impl Executor for HarmlessExecutor {
         ended: UnboundedSender<JobId>,
     ) -> io::Result<()> {
         let jid = work.jid;
-        let counters = self.tally.clone();
+        let counters = self.counters.clone();
         counters.record_start(jid, self.minion, context.clock.as_ref());
 
         let state_runner =
@@ -230,7 +230,7 @@ impl Executor for HarmlessExecutor {
 
         // The function could change the host, so the job fails without running.
         counters.record_end(jid);
-        self.tally.failed.fetch_add(1, Relaxed);
+        self.counters.failed.fetch_add(1, Relaxed);
         let text = format!(
             "a minion of a swarm does not run {}: it runs test.* and what changes nothing",
             work.function

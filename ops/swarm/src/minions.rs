@@ -89,8 +89,8 @@ struct SwarmMinion {
 
 /// The minions of one worker, indexed by their number within the worker.
 pub struct SwarmMinions {
-    shared: Arc<WorkerResources>,
-    members: Vec<SwarmMinion>,
+    resources: Arc<WorkerResources>,
+    minions: Vec<SwarmMinion>,
 }
 
 impl SwarmMinions {
@@ -101,12 +101,12 @@ impl SwarmMinions {
             faults: watch::Sender::new(MinionFaults::default()),
             agent: None,
         };
-        Self { shared: Arc::new(resources), members: ids.into_iter().map(member).collect() }
+        Self { resources: Arc::new(resources), minions: ids.into_iter().map(member).collect() }
     }
 
     /// Returns the numbers of the first `count` minions that satisfy `predicate`.
     fn first_matching(&self, count: usize, predicate: impl Fn(&SwarmMinion) -> bool) -> Vec<usize> {
-        let found = self.members.iter().enumerate().filter(|(_, member)| predicate(member));
+        let found = self.minions.iter().enumerate().filter(|(_, member)| predicate(member));
         found.map(|(number, _)| number).take(count).collect()
     }
 
@@ -126,12 +126,12 @@ impl SwarmMinions {
             // Start the minions of this batch in parallel.
             let mut starting = JoinSet::new();
             for number in numbers {
-                let resources = self.shared.clone();
+                let resources = self.resources.clone();
                 let number = *number;
-                let member = &self.members[number];
+                let member = &self.minions[number];
                 let id = member.id.clone();
                 let faults = member.faults.subscribe();
-                self.shared.status_table.set_stopped(number, false);
+                self.resources.status_table.set_stopped(number, false);
                 starting
                     .spawn(async move { (number, start_agent(&resources, number, id, faults)) });
             }
@@ -140,9 +140,9 @@ impl SwarmMinions {
                 // A panic in the task exits the worker through the panic hook.
                 let Ok((number, started)) = started else { continue };
                 match started {
-                    Ok(agent) => self.members[number].agent = Some(agent),
+                    Ok(agent) => self.minions[number].agent = Some(agent),
                     Err(error) => {
-                        self.shared.status_table.set_stopped(number, true);
+                        self.resources.status_table.set_stopped(number, true);
                         return Err(error);
                     }
                 }
@@ -157,9 +157,9 @@ impl SwarmMinions {
         let numbers = self.first_matching(count, |member| member.agent.is_some());
         let mut stopping = JoinSet::new();
         for number in &numbers {
-            let Some(agent) = self.members[*number].agent.take() else { continue };
+            let Some(agent) = self.minions[*number].agent.take() else { continue };
             self.thaw_one(*number);
-            self.shared.status_table.set_stopped(*number, true);
+            self.resources.status_table.set_stopped(*number, true);
             stopping.spawn(agent.stop());
         }
 
@@ -181,7 +181,7 @@ impl SwarmMinions {
     pub fn cut(&self, count: usize) -> usize {
         let numbers = self.first_matching(count, |member| member.agent.is_some());
         for number in &numbers {
-            self.members[*number].faults.send_modify(|faults| faults.cuts += 1);
+            self.minions[*number].faults.send_modify(|faults| faults.cuts += 1);
         }
         numbers.len()
     }
@@ -193,8 +193,8 @@ impl SwarmMinions {
             member.agent.is_some() && !member.faults.borrow().frozen
         });
         for number in &numbers {
-            self.shared.status_table.set_frozen(*number, true);
-            self.members[*number].faults.send_modify(|faults| faults.frozen = true);
+            self.resources.status_table.set_frozen(*number, true);
+            self.minions[*number].faults.send_modify(|faults| faults.frozen = true);
         }
         numbers.len()
     }
@@ -207,8 +207,8 @@ impl SwarmMinions {
     }
 
     fn thaw_one(&self, number: usize) {
-        self.shared.status_table.set_frozen(number, false);
-        self.members[number].faults.send_modify(|faults| faults.frozen = false);
+        self.resources.status_table.set_frozen(number, false);
+        self.minions[number].faults.send_modify(|faults| faults.frozen = false);
     }
 }
 

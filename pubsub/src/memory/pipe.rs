@@ -17,9 +17,9 @@ struct Queue {
     messages: VecDeque<Bytes>,
     bytes: usize,
     /// The reason why the sender closed the pipe. Queued messages are still delivered.
-    ended: Option<String>,
+    close_reason: Option<String>,
     /// The reason why the connection was reset. Queued messages are lost.
-    cut: Option<String>,
+    reset_reason: Option<String>,
     /// The reason why the receiver left. As with a TCP reset, the sender only notices once the
     /// route back to it is open.
     abandoned: Option<String>,
@@ -52,8 +52,13 @@ impl Pipe {
         to: &str,
         bytes_max: usize,
     ) -> Arc<Self> {
-        let queue =
-            Queue { messages: VecDeque::new(), bytes: 0, ended: None, cut: None, abandoned: None };
+        let queue = Queue {
+            messages: VecDeque::new(),
+            bytes: 0,
+            close_reason: None,
+            reset_reason: None,
+            abandoned: None,
+        };
         let from = from.to_owned();
         let to = to.to_owned();
         let pipe =
@@ -79,7 +84,9 @@ impl Pipe {
         let return_route_open = self.network.is_route_open(&self.to, &self.from);
         let mut queue = self.queue.lock();
         let abandoned = if return_route_open { queue.abandoned.as_ref() } else { None };
-        if let Some(cause) = queue.cut.as_ref().or(queue.ended.as_ref()).or(abandoned) {
+        if let Some(cause) =
+            queue.reset_reason.as_ref().or(queue.close_reason.as_ref()).or(abandoned)
+        {
             return TrySendOutcome::Closed(cause.clone());
         }
 
@@ -130,14 +137,14 @@ impl Pipe {
     fn try_recv(&self) -> Option<Result<Bytes, String>> {
         let route_open = self.network.is_route_open(&self.from, &self.to);
         let mut queue = self.queue.lock();
-        if let Some(cause) = &queue.cut {
+        if let Some(cause) = &queue.reset_reason {
             return Some(Err(cause.clone()));
         }
         if !route_open {
             return None;
         }
         let Some(message) = queue.messages.pop_front() else {
-            return queue.ended.clone().map(Err);
+            return queue.close_reason.clone().map(Err);
         };
 
         queue.bytes -= message.len() + OVERHEAD_BYTES;
@@ -148,7 +155,7 @@ impl Pipe {
 
     /// Closes the pipe gracefully. The receiver still gets the queued messages.
     pub(super) fn close(&self, cause: &str) {
-        self.queue.lock().ended.get_or_insert_with(|| cause.to_owned());
+        self.queue.lock().close_reason.get_or_insert_with(|| cause.to_owned());
         self.wake();
     }
 
@@ -156,7 +163,7 @@ impl Pipe {
     pub(super) fn reset(&self, cause: &str) {
         {
             let mut queue = self.queue.lock();
-            queue.cut.get_or_insert_with(|| cause.to_owned());
+            queue.reset_reason.get_or_insert_with(|| cause.to_owned());
             queue.messages.clear();
             queue.bytes = 0;
         }
@@ -173,8 +180,8 @@ impl Pipe {
     pub(super) fn is_closed(&self) -> bool {
         let return_route_open = self.network.is_route_open(&self.to, &self.from);
         let queue = self.queue.lock();
-        queue.cut.is_some()
-            || queue.ended.is_some()
+        queue.reset_reason.is_some()
+            || queue.close_reason.is_some()
             || (queue.abandoned.is_some() && return_route_open)
     }
 }

@@ -68,7 +68,7 @@ async fn open(
     let link_state = LinkState::new(peer.clone());
     let streams = RelayStreams { tcp, read_ahead, mux_channel: socket.mux.channel(connection_id) };
     let connection = RelayConnection {
-        flow: link_state.clone(),
+        link_state: link_state.clone(),
         permit: None,
         peer: master,
         port: master.port(),
@@ -95,7 +95,7 @@ async fn open(
             socket,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(ZmqLinkReceiver { flow: link_state, queue, _guard: guard }),
+        receiver: Box::new(ZmqLinkReceiver { link_state, queue, _guard: guard }),
         peer,
     })
 }

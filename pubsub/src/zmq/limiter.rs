@@ -297,8 +297,8 @@ mod tests {
     use super::*;
     use std::sync::atomic::Ordering::Relaxed;
 
-    const NEAR: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 1));
-    const FAR: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
+    const LOCAL_PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 1));
+    const REMOTE_PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
     fn limiter(limits: ConnectionLimits) -> Arc<ConnectionLimiter> {
         ConnectionLimiter::new(limits, ViolationLog::default(), 4506)
@@ -324,17 +324,18 @@ mod tests {
             connections_per_address_max: 2,
             ..limits()
         });
-        let [mut first, second] = [(); 2].map(|()| limiter.try_admit(NEAR).expect("a permit"));
+        let [mut first, second] =
+            [(); 2].map(|()| limiter.try_admit(LOCAL_PEER).expect("a permit"));
         first.mark_authenticated();
         assert!(
-            limiter.try_admit(NEAR).is_none(),
+            limiter.try_admit(LOCAL_PEER).is_none(),
             "the limit per address also applies to localhost"
         );
 
-        let third = limiter.try_admit(FAR).expect("a permit");
-        assert!(limiter.try_admit(FAR).is_none(), "the total limit is reached");
+        let third = limiter.try_admit(REMOTE_PEER).expect("a permit");
+        assert!(limiter.try_admit(REMOTE_PEER).is_none(), "the total limit is reached");
         drop(second);
-        assert!(limiter.try_admit(FAR).is_some());
+        assert!(limiter.try_admit(REMOTE_PEER).is_some());
 
         let counters = &limiter.violation_log.counters;
         let refused = [&counters.refused_address, &counters.refused_full];
@@ -342,7 +343,7 @@ mod tests {
 
         let violations = limiter.violation_log.violations.top();
         assert!(violations.iter().any(|violation| {
-            violation.address == NEAR && violation.reason == "refused_address"
+            violation.address == LOCAL_PEER && violation.reason == "refused_address"
         }));
 
         drop((first, third));
@@ -363,11 +364,11 @@ mod tests {
         let limiter = limiter(ConnectionLimits { unauthenticated_max: 4, ..limits() });
         let now = Duration::from_secs(100);
         let flood: Vec<_> =
-            (0..4).map(|_| limiter.try_admit_at(NEAR, now).expect("a permit")).collect();
-        assert!(limiter.try_admit_at(NEAR, now).is_none(), "its source is at the limit");
+            (0..4).map(|_| limiter.try_admit_at(LOCAL_PEER, now).expect("a permit")).collect();
+        assert!(limiter.try_admit_at(LOCAL_PEER, now).is_none(), "its source is at the limit");
 
         // A connection from another source evicts the oldest connection of the flood.
-        let mut remote = limiter.try_admit_at(FAR, now).expect("another source");
+        let mut remote = limiter.try_admit_at(REMOTE_PEER, now).expect("another source");
         let evicted = |permit: &Permit| permit.eviction_token().is_cancelled();
         assert_eq!(
             flood.iter().map(evicted).collect::<Vec<_>>(),
@@ -378,12 +379,12 @@ mod tests {
         // Authenticating frees an unauthenticated slot.
         remote.mark_authenticated();
         assert!(!remote.eviction_token().is_cancelled());
-        let _next = limiter.try_admit_at(NEAR, now).expect("a slot is free again");
-        assert!(limiter.try_admit_at(NEAR, now + AUTHENTICATION_GRACE / 2).is_none());
+        let _next = limiter.try_admit_at(LOCAL_PEER, now).expect("a slot is free again");
+        assert!(limiter.try_admit_at(LOCAL_PEER, now + AUTHENTICATION_GRACE / 2).is_none());
 
         // After the grace period, a source can evict its own connections.
         let _later = limiter
-            .try_admit_at(NEAR, now + AUTHENTICATION_GRACE)
+            .try_admit_at(LOCAL_PEER, now + AUTHENTICATION_GRACE)
             .expect("the grace period is over");
         assert!(evicted(&flood[1]) && !evicted(&flood[2]));
 
@@ -396,14 +397,18 @@ mod tests {
     fn an_unauthenticated_connection_is_evicted_at_the_total_limit() {
         let limiter = limiter(ConnectionLimits { connections_max: 4, ..limits() });
         let now = Duration::from_secs(100);
-        let mut authenticated = limiter.try_admit_at(FAR, now).expect("a permit");
+        let mut authenticated = limiter.try_admit_at(REMOTE_PEER, now).expect("a permit");
         authenticated.mark_authenticated();
         let flood: Vec<_> =
-            (0..3).map(|_| limiter.try_admit_at(NEAR, now).expect("a permit")).collect();
-        assert!(limiter.try_admit_at(NEAR, now).is_none(), "it cannot displace its own source");
+            (0..3).map(|_| limiter.try_admit_at(LOCAL_PEER, now).expect("a permit")).collect();
+        assert!(
+            limiter.try_admit_at(LOCAL_PEER, now).is_none(),
+            "it cannot displace its own source"
+        );
 
-        let _other =
-            limiter.try_admit_at(FAR, now).expect("an unauthenticated connection is evicted");
+        let _other = limiter
+            .try_admit_at(REMOTE_PEER, now)
+            .expect("an unauthenticated connection is evicted");
         assert!(
             flood[0].eviction_token().is_cancelled()
                 && !authenticated.eviction_token().is_cancelled()
@@ -416,11 +421,11 @@ mod tests {
         let now = Duration::from_secs(100);
         let admitted_of_20 =
             |address, now| (0..20).filter(|_| limiter.try_admit_at(address, now).is_some()).count();
-        assert_eq!(admitted_of_20(NEAR, now), 5);
-        assert_eq!(admitted_of_20(FAR, now), 5, "each source has its own rate limit");
-        assert_eq!(admitted_of_20(NEAR, now + Duration::from_millis(300)), 3, "ten a second");
+        assert_eq!(admitted_of_20(LOCAL_PEER, now), 5);
+        assert_eq!(admitted_of_20(REMOTE_PEER, now), 5, "each source has its own rate limit");
+        assert_eq!(admitted_of_20(LOCAL_PEER, now + Duration::from_millis(300)), 3, "ten a second");
         assert_eq!(
-            admitted_of_20(NEAR, now + Duration::from_secs(60)),
+            admitted_of_20(LOCAL_PEER, now + Duration::from_secs(60)),
             5,
             "and never more than the burst"
         );

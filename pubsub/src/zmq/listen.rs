@@ -91,8 +91,7 @@ impl SessionProxy {
         self.pending_links.lock().insert(connection_id, link_state.clone());
         let port = self.port;
         let limits = self.limits.clone();
-        let connection =
-            RelayConnection { flow: link_state, permit: Some(permit), peer, port, limits };
+        let connection = RelayConnection { link_state, permit: Some(permit), peer, port, limits };
         relay(streams, connection, self.violation_log.clone()).await;
         self.pending_links.lock().remove(&connection_id);
     }
@@ -283,7 +282,11 @@ fn routed_link(
             router,
             _guard: guard.clone(),
         }),
-        receiver: Box::new(ZmqLinkReceiver { flow: link_state.clone(), queue, _guard: guard }),
+        receiver: Box::new(ZmqLinkReceiver {
+            link_state: link_state.clone(),
+            queue,
+            _guard: guard,
+        }),
         peer: link_state.peer.clone(),
     }
 }

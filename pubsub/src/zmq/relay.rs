@@ -178,7 +178,7 @@ impl Drop for LinkGuard {
 ///
 /// The channel itself is unbounded, but the connection's inbound window limits the bytes in it.
 pub(super) struct ZmqLinkReceiver {
-    pub(super) flow: Arc<LinkState>,
+    pub(super) link_state: Arc<LinkState>,
     pub(super) queue: mpsc::UnboundedReceiver<Bytes>,
     pub(super) _guard: Arc<LinkGuard>,
 }
@@ -186,13 +186,13 @@ pub(super) struct ZmqLinkReceiver {
 #[async_trait::async_trait]
 impl LinkReceiver for ZmqLinkReceiver {
     async fn recv(&mut self) -> Result<Bytes, TransportError> {
-        let message = self.queue.recv().await.ok_or_else(|| self.flow.closed_error())?;
-        self.flow.release_inbound(message.len());
+        let message = self.queue.recv().await.ok_or_else(|| self.link_state.closed_error())?;
+        self.link_state.release_inbound(message.len());
         Ok(message)
     }
 
     fn partial_bytes(&self) -> usize {
-        self.flow.partial_bytes.load(Relaxed)
+        self.link_state.partial_bytes.load(Relaxed)
     }
 }
 
@@ -208,7 +208,7 @@ pub(super) struct RelayStreams {
 
 /// The state and settings of the connection that a relay serves.
 pub(super) struct RelayConnection {
-    pub(super) flow: Arc<LinkState>,
+    pub(super) link_state: Arc<LinkState>,
     /// The permit that counts this connection against a master's connection limits. It is `None` on
     /// a minion, which dialled the peer.
     pub(super) permit: Option<Permit>,
@@ -228,7 +228,7 @@ pub(super) async fn relay(
 ) {
     let RelayStreams { tcp, read_ahead, mut mux_channel } = streams;
     let (to_socket, from_socket) = mux_channel.split();
-    let RelayConnection { flow, permit, peer, port, limits } = connection;
+    let RelayConnection { link_state: flow, permit, peer, port, limits } = connection;
     let (reply_sender, reply_receiver) = mpsc::channel(HEARTBEATS_WAITING_MAX);
     let eviction = permit.as_ref().map(Permit::eviction_token);
 
@@ -254,7 +254,7 @@ pub(super) async fn relay(
         let writer = OutboundWriter {
             tcp: &tcp,
             permit,
-            flow: &flow,
+            link_state: &flow,
             stall_timeout,
             violation_log: &violation_log,
         };
@@ -357,7 +357,7 @@ async fn forward_inbound(
 struct OutboundWriter<'a> {
     tcp: &'a TcpStream,
     permit: Option<Permit>,
-    flow: &'a LinkState,
+    link_state: &'a LinkState,
     stall_timeout: Duration,
     violation_log: &'a ViolationLog,
 }
@@ -390,7 +390,7 @@ async fn forward_outbound(
         }
 
         // The message has left, so return its bytes to the flow-control window.
-        writer.flow.outbound.add_permits(window_cost(len) as usize);
+        writer.link_state.outbound.add_permits(window_cost(len) as usize);
 
         // A master sends a second message only after a successful handshake, so that message marks
         // the peer as authenticated. Only masters hold a `permit`. Cancelling the token signals the
@@ -399,7 +399,7 @@ async fn forward_outbound(
             sent += 1;
         } else if let Some(permit) = &mut writer.permit {
             permit.mark_authenticated();
-            writer.flow.authenticated.cancel();
+            writer.link_state.authenticated.cancel();
         }
     }
 }

@@ -83,17 +83,17 @@ pub enum ResourceShortage {
     },
     /// The system allows too little memory for TCP sockets.
     #[error(
-        "minions_max is {minions}, whose connections need {needed} bytes of socket memory at \
-         least, and net.ipv4.tcp_mem gives all sockets of this machine {given}: \
+        "minions_max is {minions}, whose connections need {required} bytes of socket memory at \
+         least, and net.ipv4.tcp_mem gives all sockets of this machine {available}: \
          raise its third number, or set minions_max to {fits} at most"
     )]
     SocketMemory {
         /// The configured `minions_max`.
         minions: u64,
         /// The socket memory required, in bytes.
-        needed: u64,
+        required: u64,
         /// The socket memory available, in bytes.
-        given: u64,
+        available: u64,
         /// The largest number of minions that the available memory supports.
         fits: u64,
     },
@@ -162,7 +162,12 @@ impl RequiredResources {
             let needed = self.socket_bytes;
             let given = available.socket_bytes;
             let fits = largest_fleet(&|needs| needs.socket_bytes <= given);
-            return Err(ResourceShortage::SocketMemory { minions, needed, given, fits });
+            return Err(ResourceShortage::SocketMemory {
+                minions,
+                required: needed,
+                available: given,
+                fits,
+            });
         }
 
         Ok(())

@@ -126,7 +126,7 @@ async fn open(
 
     // Dropping the guard tells the relay task that the subscription has ended.
     let guard = Arc::new(LinkGuard(link_state.clone()));
-    Ok(Box::new(ZmqLinkReceiver { flow: link_state, queue, _guard: guard }))
+    Ok(Box::new(ZmqLinkReceiver { link_state, queue, _guard: guard }))
 }
 
 /// Forwards broadcast frames from the master's TCP connection to the SUB socket, until the

@@ -284,11 +284,11 @@ fn job_killed_by(read: &impl Read, job: &Job) -> Result<Option<Job>, StoreError>
 /// exists.
 fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>, StoreError> {
     let Some(row) = job::get(read, jid)? else { return Ok(None) };
-    let job = peek(jid, &row.job)?;
+    let job = decode_stored_job(jid, &row.job)?;
     Ok(Some((job, row.expected)))
 }
 
 /// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
-fn peek(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
+fn decode_stored_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
     job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
 }

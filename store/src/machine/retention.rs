@@ -104,7 +104,7 @@ pub(super) fn delete_expired_jobs(
 
     // Delete each range of jobs, and extend the span whose disk space is to be reclaimed later.
     for (first, last) in deletable_ranges(tx, jids)? {
-        job::purge_run(&mut tx.overlay, first, last);
+        job::purge_range(&mut tx.overlay, first, last);
         job::widen(&mut tx.freed, (first, last));
     }
 

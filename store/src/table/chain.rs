@@ -31,13 +31,13 @@ use std::sync::Arc;
 
 /// The interval, in log entries, at which the running hash of all state changes is sampled for
 /// comparison between replicas. Every periodic `Tick` entry is sampled too.
-const CHECK_EVERY: u64 = 10_000;
+const HASH_SAMPLE_INTERVAL: u64 = 10_000;
 
 /// The number of samples of the running state hash to retain, for comparison between replicas.
 ///
 /// While jobs are open, one is taken every second, so this covers half a minute, which is more than
 /// a healthy replica lags. An idle cluster takes only one a minute.
-const CHECKS_MAX: usize = 32;
+const HASH_SAMPLES_MAX: usize = 32;
 
 /// The number of bytes of changes that are buffered before they are hashed. Buffering makes hashing
 /// many small changes as cheap as hashing one large change.
@@ -45,7 +45,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The encoded size of one hash sample, in bytes: the log index and the first eight bytes of the
 /// hash.
-const CHECK_BYTES: usize = 16;
+const HASH_SAMPLE_BYTES: usize = 16;
 
 /// A sample of the chain hash (the running hash of all state changes) at one log entry. Replicas
 /// compare samples to detect divergence, for which 64 bits are enough.
@@ -63,7 +63,7 @@ pub(crate) struct Chain {
     /// The hash after the last applied entry, or `None` before the first entry.
     pub(crate) hash: Option<[u8; 32]>,
     /// The most recent samples of the hash, oldest first.
-    pub(crate) checks: VecDeque<HashSample>,
+    pub(crate) samples: VecDeque<HashSample>,
     /// Whether the samples have changed since they were last written.
     samples_dirty: bool,
 }
@@ -76,10 +76,11 @@ impl Chain {
         let corrupt = |what: &str| StoreError::corrupt("the state's chain hash", what);
         let hash = meta::bytes(kv, meta::CHAIN)?
             .map(|row| row.try_into().map_err(|_| corrupt("it does not have 32 bytes")));
-        let checks = meta::bytes(kv, meta::CHECKS)?.map(|row| parse_checks(&row)).transpose()?;
+        let checks =
+            meta::bytes(kv, meta::CHECKS)?.map(|row| parse_hash_samples(&row)).transpose()?;
         Ok(Self {
             hash: hash.transpose()?,
-            checks: checks.unwrap_or_default(),
+            samples: checks.unwrap_or_default(),
             samples_dirty: false,
         })
     }
@@ -90,14 +91,14 @@ impl Chain {
     pub(crate) fn advance(&mut self, index: u64, changes: &mut ChangeHasher, is_tick: bool) {
         let hash = changes.finish_entry(index, &self.hash.unwrap_or_default());
         self.hash = Some(hash);
-        if !is_tick && !index.is_multiple_of(CHECK_EVERY) {
+        if !is_tick && !index.is_multiple_of(HASH_SAMPLE_INTERVAL) {
             return;
         }
 
         let hash = hash.first_chunk::<8>().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        self.checks.push_back(HashSample { index, hash });
-        while self.checks.len() > CHECKS_MAX {
-            self.checks.pop_front();
+        self.samples.push_back(HashSample { index, hash });
+        while self.samples.len() > HASH_SAMPLES_MAX {
+            self.samples.pop_front();
         }
         self.samples_dirty = true;
     }
@@ -110,7 +111,7 @@ impl Chain {
 
         if std::mem::take(&mut self.samples_dirty) {
             let row: Vec<u8> = self
-                .checks
+                .samples
                 .iter()
                 .flat_map(|check| [check.index, check.hash])
                 .flat_map(u64::to_be_bytes)
@@ -123,8 +124,8 @@ impl Chain {
 /// Decodes the row that stores the samples of the running hash that replicas compare.
 ///
 /// Fails with [`StoreError::Corrupt`] if the row does not consist of complete samples.
-pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<HashSample>, StoreError> {
-    let (checks, rest) = row.as_chunks::<CHECK_BYTES>();
+pub(crate) fn parse_hash_samples(row: &[u8]) -> Result<VecDeque<HashSample>, StoreError> {
+    let (checks, rest) = row.as_chunks::<HASH_SAMPLE_BYTES>();
     if !rest.is_empty() {
         return Err(StoreError::corrupt(
             "the checks of the chain hash",
@@ -132,7 +133,7 @@ pub(crate) fn parse_checks(row: &[u8]) -> Result<VecDeque<HashSample>, StoreErro
         ));
     }
 
-    let parse = |check: &[u8; CHECK_BYTES]| {
+    let parse = |check: &[u8; HASH_SAMPLE_BYTES]| {
         let number = u128::from_be_bytes(*check);
         HashSample { index: (number >> 64) as u64, hash: number as u64 }
     };
@@ -225,11 +226,11 @@ mod tests {
     #[test]
     fn checks_are_read_as_they_were_written() {
         let row: Vec<u8> = [5_u64, 6, u64::MAX, 7].into_iter().flat_map(u64::to_be_bytes).collect();
-        let checks = parse_checks(&row).expect("two checks");
+        let checks = parse_hash_samples(&row).expect("two checks");
         assert_eq!(
             checks,
             [HashSample { index: 5, hash: 6 }, HashSample { index: u64::MAX, hash: 7 }]
         );
-        assert!(parse_checks(&row[1..]).is_err());
+        assert!(parse_hash_samples(&row[1..]).is_err());
     }
 }

@@ -194,7 +194,7 @@ pub(crate) fn span(first: JobId, last: JobId) -> KeyRange {
 
 /// Deletes the jobs `first` to `last` inclusive, with everything recorded for them. All jobs in
 /// that range must be finished.
-pub(crate) fn purge_run(overlay: &mut Overlay, first: JobId, last: JobId) {
+pub(crate) fn purge_range(overlay: &mut Overlay, first: JobId, last: JobId) {
     for table in TABLES_BY_JID {
         overlay.delete_range(table, span(first, last));
     }

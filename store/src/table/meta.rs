@@ -117,7 +117,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
         CHAIN => Err(StoreError::corrupt("the state's chain hash", "it does not have 32 bytes")),
-        CHECKS => chain::parse_checks(row).map(drop),
+        CHECKS => chain::parse_hash_samples(row).map(drop),
         // The scrub can continue from any position.
         SCRUB => Ok(()),
         NEWEST_JOB => parse_jid(row).map(drop),

@@ -22,7 +22,7 @@ impl Tables {
     }
 
     fn hash_samples_of(live: &LiveInstance) -> Vec<HashSample> {
-        live.index.chain.checks.iter().copied().collect()
+        live.index.chain.samples.iter().copied().collect()
     }
 
     /// Returns the index of the last applied entry and the chain hash (the running hash of all

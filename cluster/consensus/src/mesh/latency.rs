@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     const OWN: MasterId = MasterId(1);
-    const FAR: MasterId = MasterId(2);
+    const PEER: MasterId = MasterId(2);
     const THIRD: MasterId = MasterId(3);
 
     #[test]
@@ -197,8 +197,8 @@ mod tests {
     fn p99_ignores_one_outlier_but_not_two() {
         let mut latencies = Latencies::default();
         let mut p99_after = |round_trips_us: &[u64]| {
-            round_trips_us.iter().for_each(|us| latencies.handle_round_trip(FAR, Some(*us)));
-            latencies.to(FAR).expect("measured").p99_us
+            round_trips_us.iter().for_each(|us| latencies.handle_round_trip(PEER, Some(*us)));
+            latencies.to(PEER).expect("measured").p99_us
         };
         assert_eq!(
             p99_after(&[0, 668_000, 100, 100]),
@@ -212,21 +212,21 @@ mod tests {
     #[test]
     fn percentiles_are_computed_over_recent_probes() {
         let mut latencies = Latencies::default();
-        assert_eq!(latencies.to(FAR), None);
+        assert_eq!(latencies.to(PEER), None);
 
         // The first probe includes connecting, and is not counted.
-        latencies.handle_round_trip(FAR, Some(300));
-        (1..=100).for_each(|us| latencies.handle_round_trip(FAR, Some(us)));
-        assert_eq!(latencies.to(FAR), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
+        latencies.handle_round_trip(PEER, Some(300));
+        (1..=100).for_each(|us| latencies.handle_round_trip(PEER, Some(us)));
+        assert_eq!(latencies.to(PEER), Some(RoundTrip { p50_us: 50, p99_us: 99, count: 100 }));
 
-        (0..SAMPLES_MAX).for_each(|_| latencies.handle_round_trip(FAR, Some(7)));
+        (0..SAMPLES_MAX).for_each(|_| latencies.handle_round_trip(PEER, Some(7)));
         assert_eq!(
-            latencies.to(FAR).map(|link| (link.p50_us, link.p99_us)),
+            latencies.to(PEER).map(|link| (link.p50_us, link.p99_us)),
             Some((7, 7)),
             "the latency has changed"
         );
 
-        latencies.handle_round_trip(FAR, None);
+        latencies.handle_round_trip(PEER, None);
         assert!(
             !latencies.own()[0].reachable && latencies.own()[0].round_trip.p50_us == 7,
             "an unreachable peer keeps its last latency"
@@ -241,15 +241,15 @@ mod tests {
             reachable: true,
         };
         let mut latencies = Latencies::default();
-        latencies.handle_round_trip(FAR, Some(300));
-        latencies.handle_round_trip(FAR, Some(80));
+        latencies.handle_round_trip(PEER, Some(300));
+        latencies.handle_round_trip(PEER, Some(80));
         latencies.reported.insert(
-            FAR,
+            PEER,
             PeerReport { latencies: vec![reported(OWN, 90), reported(THIRD, 220)], profile: None },
         );
         let pairs = latencies.pairs(OWN);
-        assert_eq!(pairs[&(OWN, FAR)].p50_us, 90);
-        assert_eq!(pairs[&(FAR, THIRD)].p50_us, 220);
+        assert_eq!(pairs[&(OWN, PEER)].p50_us, 90);
+        assert_eq!(pairs[&(PEER, THIRD)].p50_us, 220);
 
         latencies.retain(&[THIRD].into());
         assert!(latencies.pairs(OWN).is_empty());

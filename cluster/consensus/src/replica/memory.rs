@@ -113,7 +113,7 @@ pub struct MemoryReplica {
     id: MasterId,
     tables: Arc<Tables>,
     subscribers: Arc<Subscribers>,
-    shared: Arc<Mutex<MemoryCluster>>,
+    cluster: Arc<Mutex<MemoryCluster>>,
     clock: SystemClock,
     quorum: Arc<Mutex<Quorum>>,
 }
@@ -155,7 +155,7 @@ impl MemoryReplica {
             id: MasterId(id),
             tables,
             subscribers,
-            shared: Arc::clone(&cluster),
+            cluster: Arc::clone(&cluster),
             clock: clock.clone(),
             quorum: Arc::new(Mutex::new(Quorum {
                 fresh: true,
@@ -209,7 +209,7 @@ impl MemoryReplica {
         command: Command,
         request: Option<RequestId>,
     ) -> Committed {
-        let mut cluster = self.shared.lock();
+        let mut cluster = self.cluster.lock();
         let index = u64::try_from(cluster.log.len()).expect("a short log") + 1;
         let proposal = Proposal { request, by: self.id, stamp: self.now(), command, actor };
         let item = CommittedEntry {
@@ -243,7 +243,7 @@ impl MemoryReplica {
 
     /// Makes this master lag. It applies no new entries until `confirm` is called on it.
     pub fn start_lagging(&self) {
-        self.shared.lock().backlogs.insert(self.member_index(), Vec::new());
+        self.cluster.lock().backlogs.insert(self.member_index(), Vec::new());
     }
 
     fn member_index(&self) -> usize {
@@ -278,22 +278,22 @@ impl MemoryReplica {
 
     /// Makes every later proposal fail with `error`. `None` lets proposals succeed again.
     pub fn fail(&self, error: Option<ProposeError>) {
-        self.shared.lock().fail = error;
+        self.cluster.lock().fail = error;
     }
 
     /// Blocks every later proposal until the test resumes them.
     pub fn stall(&self) {
-        self.shared.lock().stalled.send_replace(true);
+        self.cluster.lock().stalled.send_replace(true);
     }
 
     /// Resumes the proposals that [`Self::stall`] blocked.
     pub fn resume(&self) {
-        self.shared.lock().stalled.send_replace(false);
+        self.cluster.lock().stalled.send_replace(false);
     }
 
     /// Returns every command that was proposed so far, including those that failed.
     pub fn proposed_commands(&self) -> Vec<Command> {
-        self.shared.lock().proposed.clone()
+        self.cluster.lock().proposed.clone()
     }
 
     /// Sets whether this master is in contact with a majority. If `fresh` is false, the master
@@ -362,7 +362,7 @@ impl Replica for MemoryReplica {
             return Err(ProposeError::NoQuorum);
         }
 
-        let backlog = self.shared.lock().backlogs.remove(&self.member_index()).unwrap_or_default();
+        let backlog = self.cluster.lock().backlogs.remove(&self.member_index()).unwrap_or_default();
         self.subscribers.send(
             &self
                 .subscribers
@@ -394,7 +394,7 @@ impl MemoryReplica {
         // Let other tasks run before the write completes, as they would in a real cluster.
         tokio::task::yield_now().await;
         let (fail, mut stalled) = {
-            let mut cluster = self.shared.lock();
+            let mut cluster = self.cluster.lock();
             cluster.proposed.push(command.clone());
             (cluster.fail.clone(), cluster.stalled.subscribe())
         };

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// The number of connects, disconnects and moves between masters that are retained per minion. A
 /// flapping minion would fill any list overnight, and the last dozen are enough to show the
 /// problem. For ten thousand minions, they take a few megabytes.
-const STEPS_MAX: usize = 12;
+const TRANSITIONS_MAX: usize = 12;
 
 /// One change in a minion's presence, with the time at which this master observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl RecentTransitions {
     fn note(&mut self, change: &PresenceChange, at: LogicalTime) {
         for (minion, step) in change.steps() {
             let records = self.0.entry(minion.clone()).or_default();
-            if records.len() == STEPS_MAX {
+            if records.len() == TRANSITIONS_MAX {
                 records.pop_front();
             }
             records.push_back(PresenceRecord { at, step: *step });
@@ -117,7 +117,7 @@ mod tests {
 
         let held: Vec<u64> =
             steps.0[&id("web-1")].iter().map(|past| past.at.unix_micros()).collect();
-        assert_eq!(held, (20 - STEPS_MAX as u64..20).collect::<Vec<_>>());
+        assert_eq!(held, (20 - TRANSITIONS_MAX as u64..20).collect::<Vec<_>>());
         assert_eq!(
             steps.0[&id("web-2")][0].step,
             PresenceTransition { from: None, to: Some(MasterId(1)) }

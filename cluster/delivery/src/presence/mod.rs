@@ -72,7 +72,7 @@ pub trait PeerChannel: Send + Sync + 'static {
 /// clone.
 #[derive(Clone)]
 pub struct Presence {
-    shared: Arc<PresenceInner>,
+    inner: Arc<PresenceInner>,
 }
 
 struct PresenceInner {
@@ -95,7 +95,7 @@ impl Presence {
         let changes = broadcast::Sender::new(CHANGES_WAITING_MAX);
         let unpublished = Mutex::default();
         let presence = Self {
-            shared: Arc::new(PresenceInner {
+            inner: Arc::new(PresenceInner {
                 table,
                 io,
                 replica,
@@ -123,92 +123,92 @@ impl Presence {
     /// Returns whether `minion` is connected, to which master, and the details of its session.
     pub fn where_is(&self, minion: &MinionId) -> MinionPresence {
         let now = self.now();
-        self.shared.table.lock().where_is(minion, now)
+        self.inner.table.lock().where_is(minion, now)
     }
 
     /// Returns all minions that are attached to this master or to a responsive peer.
     pub fn all(&self) -> BTreeSet<MinionId> {
         let now = self.now();
-        self.shared.table.lock().connected(now)
+        self.inner.table.lock().connected(now)
     }
 
     /// Returns the number of masters whose sessions are currently known, and the total number of
     /// masters.
     pub fn coverage(&self) -> Coverage {
         let now = self.now();
-        self.shared.table.lock().coverage(now)
+        self.inner.table.lock().coverage(now)
     }
 
     /// Returns the number of sessions that `master` last reported, or `None` if it is not a known
     /// master.
     pub fn sessions_of(&self, master: MasterId) -> Option<u64> {
-        self.shared.table.lock().sessions_of(master)
+        self.inner.table.lock().sessions_of(master)
     }
 
     /// Returns whether `master` is this master or has recently sent a presence update.
     pub fn is_responsive(&self, master: MasterId) -> bool {
         let now = self.now();
-        self.shared.table.lock().is_responsive(master, now)
+        self.inner.table.lock().is_responsive(master, now)
     }
 
     /// Sets the rate and burst at which this master can accept new minion connections. The other
     /// masters receive the values with the next presence update.
     pub fn set_attach_capacity(&self, capacity: AttachCapacity) {
-        self.shared.table.lock().set_attach_capacity(capacity);
+        self.inner.table.lock().set_attach_capacity(capacity);
     }
 
     /// Returns the total rate and burst at which the other responsive masters can accept more
     /// minions.
     pub fn attach_capacity_of_peers(&self) -> AttachCapacity {
         let now = self.now();
-        self.shared.table.lock().attach_capacity_of_peers(now)
+        self.inner.table.lock().attach_capacity_of_peers(now)
     }
 
     /// Returns why the kernel of `master` refuses the configured `tcp_congestion`, if that master
     /// has reported so.
     pub fn congestion_refusal_of(&self, master: MasterId) -> Option<String> {
-        self.shared.table.lock().congestion_refusal_of(master)
+        self.inner.table.lock().congestion_refusal_of(master)
     }
 
     /// Subscribes to future arrivals, departures and moves of minions anywhere in the cluster.
     pub fn subscribe(&self) -> broadcast::Receiver<PresenceChange> {
-        self.shared.changes.subscribe()
+        self.inner.changes.subscribe()
     }
 
     /// Applies an update in which the master `from` reports which minions are connected to it, and
     /// returns the response for that master.
     pub fn handle_update(&self, from: MasterId, update: PresenceUpdate) -> PresenceAck {
         let now = self.now();
-        let (ack, change) = self.shared.table.lock().handle_update(from, update, now);
+        let (ack, change) = self.inner.table.lock().handle_update(from, update, now);
         self.queue_change(change);
         ack
     }
 
     /// Records that a minion has attached to this master.
     pub fn attach(&self, session: AttachedMinion) {
-        let change = self.shared.table.lock().attach(session);
+        let change = self.inner.table.lock().attach(session);
         self.queue_change(change);
-        self.shared.wake.notify_one();
+        self.inner.wake.notify_one();
     }
 
     /// Records that `minion` detached from this master at cluster time `at`.
     pub fn detach(&self, minion: &MinionId, at: LogicalTime) {
-        let change = self.shared.table.lock().detach(minion, at);
+        let change = self.inner.table.lock().detach(minion, at);
         self.queue_change(change);
-        self.shared.wake.notify_one();
+        self.inner.wake.notify_one();
     }
 
     /// Records the round-trip time, in microseconds, that an attached minion measured to this
     /// master. Peers receive it with the next update, but it does not trigger one.
     pub fn note_round_trip(&self, minion: &MinionId, round_trip_us: u64) {
-        self.shared.table.lock().note_round_trip(minion, round_trip_us);
+        self.inner.table.lock().note_round_trip(minion, round_trip_us);
     }
 
     /// Records the status that an attached minion's agent reports, and schedules a presence update
     /// if the status changed.
     pub fn note_agent(&self, minion: &MinionId, agent: &AgentReport) {
-        if self.shared.table.lock().note_agent(minion, agent) {
-            self.shared.wake.notify_one();
+        if self.inner.table.lock().note_agent(minion, agent) {
+            self.inner.wake.notify_one();
         }
     }
 
@@ -216,7 +216,7 @@ impl Presence {
     /// masters.
     pub fn agents_elsewhere(&self, minion: &MinionId) -> Vec<AgentReport> {
         let now = self.now();
-        self.shared.table.lock().agents_elsewhere(minion, now)
+        self.inner.table.lock().agents_elsewhere(minion, now)
     }
 
     /// Tells the other masters which minions are connected here (presence updates), and publishes
@@ -246,7 +246,7 @@ impl Presence {
                     rounds = rounds.wrapping_add(1);
                     self.maintain(rounds.is_multiple_of(FULL_SYNC_EVERY));
                     self.publish_changes();
-                    self.shared.table.lock().peers()
+                    self.inner.table.lock().peers()
                 }
                 () = debounce_elapsed => {
                     debounce = None;
@@ -254,22 +254,22 @@ impl Presence {
                     // Refresh the peers, so that a master that has just joined gets this change now
                     // and not after an idle interval.
                     self.refresh_peers();
-                    self.shared.table.lock().peers_with_unsent_changes()
+                    self.inner.table.lock().peers_with_unsent_changes()
                 }
 
                 // Something has changed. Wait briefly, so that several changes share one update.
-                () = self.shared.wake.notified() => {
+                () = self.inner.wake.notified() => {
                     debounce.get_or_insert_with(|| Box::pin(tokio::time::sleep(DEBOUNCE)));
                     continue;
                 }
                 Some((to, ack)) = outcomes.next() => {
                     sending.remove(&to);
-                    let mut table = self.shared.table.lock();
+                    let mut table = self.inner.table.lock();
                     table.handle_ack(to, ack);
                     // Send the changes that arrived meanwhile. A master that did not respond waits
                     // for the next idle interval instead.
                     if ack.is_some() && table.peers_with_unsent_changes().contains(&to) {
-                        self.shared.wake.notify_one();
+                        self.inner.wake.notify_one();
                     }
                     continue;
                 }
@@ -279,7 +279,7 @@ impl Presence {
                 if sending.contains(&to) {
                     continue;
                 }
-                let Some(update) = self.shared.table.lock().poll_update(to) else { continue };
+                let Some(update) = self.inner.table.lock().poll_update(to) else { continue };
                 sending.insert(to);
                 let channel = Arc::clone(&channel);
                 outcomes.push(async move { (to, channel.send_presence(to, update).await) });
@@ -293,10 +293,10 @@ impl Presence {
     fn maintain(&self, full_sync: bool) {
         self.refresh_peers();
         let now = self.now();
-        let at = self.shared.replica.now();
+        let at = self.inner.replica.now();
         let change = {
-            let mut table = self.shared.table.lock();
-            table.set_congestion_refusal(self.shared.io.transport.congestion_refusal());
+            let mut table = self.inner.table.lock();
+            table.set_congestion_refusal(self.inner.io.transport.congestion_refusal());
             if full_sync {
                 table.resync();
             }
@@ -304,13 +304,13 @@ impl Presence {
         };
 
         self.queue_change(change);
-        let tables = self.shared.replica.tables();
-        self.shared.table.lock().forget(|minion| tables.ordinal_of(minion).is_some());
+        let tables = self.inner.replica.tables();
+        self.inner.table.lock().forget(|minion| tables.ordinal_of(minion).is_some());
     }
 
     /// Updates the table's peers from the master list, leaving out masters that are still joining.
     fn refresh_peers(&self) {
-        let signed = self.shared.replica.tables().master_list();
+        let signed = self.inner.replica.tables().master_list();
         let Some(master_list) = signed.and_then(|signed| signed.decode_unverified().ok()) else {
             return;
         };
@@ -318,28 +318,28 @@ impl Presence {
             master_list.masters.iter().filter(|master| master.state != MasterState::Joining);
         let masters = serving.map(|master| master.id).collect();
         let now = self.now();
-        self.shared.table.lock().set_peers(&masters, now);
+        self.inner.table.lock().set_peers(&masters, now);
     }
 
     /// Queues `change` for subscribers and wakes the background task.
     fn queue_change(&self, change: PresenceChange) {
         if !change.is_empty() {
-            self.shared.unpublished.lock().merge(change);
-            self.shared.wake.notify_one();
+            self.inner.unpublished.lock().merge(change);
+            self.inner.wake.notify_one();
         }
     }
 
     /// Sends the queued changes to subscribers as one net change.
     fn publish_changes(&self) {
-        let change = std::mem::take(&mut *self.shared.unpublished.lock());
+        let change = std::mem::take(&mut *self.inner.unpublished.lock());
         if !change.is_empty() {
             // Having no subscribers is not an error.
-            let _ = self.shared.changes.send(change);
+            let _ = self.inner.changes.send(change);
         }
     }
 
     fn now(&self) -> Duration {
-        self.shared.io.clock.monotonic()
+        self.inner.io.clock.monotonic()
     }
 }
 

@@ -412,7 +412,7 @@ impl Sessions {
 
             // A key that is not in the tables may still be on its way into the log. If the session
             // was already accepted, however, its key must have been deleted.
-            let status_if_missing = session.seat.map(|_| KeyStatus::Deleted);
+            let status_if_missing = session.admission.map(|_| KeyStatus::Deleted);
             match key_status.or(status_if_missing) {
                 Some(status) if key_status::disconnect_reason(status).is_some() => {
                     _ = self.evict(&session.public_key, session::closing_messages(status));
@@ -445,7 +445,7 @@ impl SessionsState {
     /// Cleans up after a session that was removed from the session table. Revokes its access to
     /// broadcasts, and records that its minion is no longer connected here.
     pub(crate) fn release(&self, session: &Session) {
-        if let Some(seat) = session.seat {
+        if let Some(seat) = session.admission {
             self.publisher.lock().revoke(seat.capability);
         }
         if session.in_presence {

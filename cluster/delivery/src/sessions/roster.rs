@@ -199,7 +199,7 @@ impl SendQueue {
 
 /// The privileges and timestamps of a session that was admitted with an accepted key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seat {
+pub struct SessionAdmission {
     /// The number that identifies the minion in the tables.
     pub ordinal: Ordinal,
     /// The credential with which the minion subscribes to the fan-out.
@@ -229,7 +229,7 @@ pub struct Session {
     /// The cluster time at which the session started.
     pub since: LogicalTime,
     /// The session's privileges, once it is admitted with an accepted key.
-    pub seat: Option<Seat>,
+    pub admission: Option<SessionAdmission>,
     /// Whether the cluster's record of connected minions lists the minion at this master. A session
     /// can inherit this from the one that it replaced.
     pub in_presence: bool,
@@ -306,7 +306,7 @@ impl Roster {
 
     /// Admits the session `id` of the minion key `key` as that of an accepted minion, with the
     /// privileges in `admission`. Returns `false` if the session has been replaced or ended.
-    pub fn accept(&self, key: &PublicKey, id: SessionId, admission: Seat) -> bool {
+    pub fn accept(&self, key: &PublicKey, id: SessionId, admission: SessionAdmission) -> bool {
         let mut table = self.table.lock();
         let Some(session) = table.by_key.get_mut(key).filter(|session| session.id == id) else {
             return false;
@@ -315,7 +315,7 @@ impl Roster {
             return false;
         }
 
-        session.seat = Some(admission);
+        session.admission = Some(admission);
         session.in_presence = true;
         if session.agent.fanout_error.is_some() {
             table.without_fanout.insert(admission.ordinal.0);
@@ -358,7 +358,7 @@ impl Roster {
         let lacks_fanout = agent.fanout_error.is_some();
         session.agent = agent;
 
-        let Some(admission) = session.seat else { return };
+        let Some(admission) = session.admission else { return };
         if lacks_fanout {
             table.without_fanout.insert(admission.ordinal.0);
         } else {
@@ -445,14 +445,14 @@ impl Roster {
 
     /// Returns the privileges and the send queue of each admitted session whose minion is in
     /// `targets`.
-    pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(Seat, SendQueue)> {
+    pub fn targeted(&self, targets: &RoaringBitmap) -> Vec<(SessionAdmission, SendQueue)> {
         let table = self.table.lock();
         let attached_targets = targets & &table.ordinals;
         let session = |ordinal| table.accepted.get(&ordinal).and_then(|key| table.by_key.get(key));
         let sessions = attached_targets.iter().filter_map(session);
         sessions
             .filter_map(|session| {
-                session.seat.map(|admission| (admission, session.send_queue.clone()))
+                session.admission.map(|admission| (admission, session.send_queue.clone()))
             })
             .collect()
     }
@@ -502,7 +502,7 @@ impl SessionTable {
         let session = self.by_key.remove(key)?;
         self.standbys.remove(key);
 
-        if let Some(admission) = session.seat
+        if let Some(admission) = session.admission
             && self.accepted.get(&admission.ordinal.0) == Some(key)
         {
             self.accepted.remove(&admission.ordinal.0);
@@ -530,15 +530,15 @@ mod tests {
             agent: AgentReport::default(),
             standby: None,
             since: LogicalTime::ZERO,
-            seat: None,
+            admission: None,
             in_presence: false,
             send_queue,
         };
         (session, receiver)
     }
 
-    fn seat(ordinal: u32) -> Seat {
-        Seat {
+    fn seat(ordinal: u32) -> SessionAdmission {
+        SessionAdmission {
             ordinal: Ordinal(ordinal),
             capability: Capability([0; 16]),
             admitted_at: Duration::ZERO,
@@ -556,7 +556,7 @@ mod tests {
 
         let (second, _drain) = session(1, 2);
         let replaced = roster.insert(second, 5).expect("the first");
-        assert_eq!((replaced.id, replaced.seat), (SessionId(1), Some(seat(7))));
+        assert_eq!((replaced.id, replaced.admission), (SessionId(1), Some(seat(7))));
         assert!(old.is_ended());
         assert!(matches!(old.final_messages(), [ToMinion::Bye { retry_after_ms: 5, .. }]));
         assert!(
@@ -658,7 +658,7 @@ mod tests {
             assert!(roster.accept(
                 &PublicKey([number; 32]),
                 SessionId(number.into()),
-                Seat { admitted_at: given, ..seat(number.into()) }
+                SessionAdmission { admitted_at: given, ..seat(number.into()) }
             ));
         }
 

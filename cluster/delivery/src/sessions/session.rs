@@ -29,7 +29,7 @@ use crate::sessions::key_status::disconnect_reason;
 use crate::sessions::limits::{
     PROOF_COST, SessionRateLimits, network_of, reason_to_reject_key, source_of,
 };
-use crate::sessions::roster::{Seat, SendQueue, Session, SessionId};
+use crate::sessions::roster::{SendQueue, Session, SessionAdmission, SessionId};
 use crate::sessions::standby::{Standby, silence_max};
 use crate::sessions::writer::write;
 use crate::sessions::{RETRY_AFTER_MS, SessionsState, clones};
@@ -118,7 +118,7 @@ pub(crate) async fn run(
         agent: agent.clone(),
         standby: Standby::from_role(attach.role, &send_queue, shared.io.clock.monotonic()),
         since: shared.replica.now(),
-        seat: None,
+        admission: None,
         in_presence: false,
         send_queue: send_queue.clone(),
     };
@@ -168,8 +168,8 @@ pub(crate) async fn run(
         enrolment_attempted: false,
         caught_up: false,
         work: FuturesUnordered::new(),
-        share: SessionRateLimits::new(shared.io.clock.monotonic()),
-        window: ReturnWindow::new(shared.credit.clone(), id),
+        rate_limits: SessionRateLimits::new(shared.io.clock.monotonic()),
+        return_window: ReturnWindow::new(shared.credit.clone(), id),
         read_ahead: Arc::new(Semaphore::new(READ_AHEAD_PARTS)),
         notice_due: None,
     };
@@ -263,9 +263,9 @@ struct Reader<'a> {
     /// The calls and other asynchronous operations in flight.
     work: FuturesUnordered<BoxFuture<'static, FinishedWork>>,
     /// The rate limiter for this minion's requests.
-    share: SessionRateLimits,
+    rate_limits: SessionRateLimits,
     /// The accounting of this minion's returns in flight, for flow control.
-    window: ReturnWindow,
+    return_window: ReturnWindow,
     /// One permit for each part of a file that is being read or waits in the send queue.
     read_ahead: Arc<Semaphore>,
     /// The monotonic time at which the minion is next notified that its long message is still
@@ -320,7 +320,7 @@ impl Reader<'_> {
                         // work that earlier calls have left unpaid. Pause if the limit is exceeded.
                         let cost = cost.saturating_add(take_cost_of_steps(&self.context.unpaid_steps));
                         let minion = &self.context.minion;
-                        let wait = self.share.spend(cost, minion, &self.shared.rejections, now);
+                        let wait = self.rate_limits.spend(cost, minion, &self.shared.rejections, now);
                         if !wait.is_zero() {
                             pause.set(tokio::time::sleep(wait.min(PAUSE_MAX)));
                         }
@@ -578,7 +578,9 @@ impl Reader<'_> {
             }
 
             // The minion asks for credit, the permission to send this many bytes of returns.
-            ToMaster::Want { bytes } => self.window.request_credit(bytes, &self.context.send_queue),
+            ToMaster::Want { bytes } => {
+                self.return_window.request_credit(bytes, &self.context.send_queue)
+            }
             // The minion makes this its primary session, or a standby for failover.
             ToMaster::Role(role) => self.handle_role(role),
             // The minion asks for a signed proof of which master list is the newest.
@@ -743,15 +745,18 @@ impl Reader<'_> {
 
         let now = self.shared.io.clock.monotonic();
         if let Err(error) =
-            self.share.admit(&call, &self.context.minion, &self.shared.rejections, now)
+            self.rate_limits.admit(&call, &self.context.minion, &self.shared.rejections, now)
         {
             refuse(error);
             return;
         }
 
         // A return counts against flow control until its reply has been queued.
-        let charge =
-            if let Call::Return(parts) = &call { Some(self.window.charge(parts)) } else { None };
+        let charge = if let Call::Return(parts) = &call {
+            Some(self.return_window.charge(parts))
+        } else {
+            None
+        };
         let shared = Arc::clone(self.shared);
         let context = Arc::clone(self.context);
         let timeout = Duration::from_millis(deadline_ms.min(CALL_DEADLINE_MS_MAX));
@@ -894,7 +899,7 @@ async fn admit_minion(
     let enrolled = record_incarnation(shared, context, ordinal).await?;
     let capability = shared.publisher.lock().admit();
     let admitted_at = shared.io.clock.monotonic();
-    let admission = Seat { ordinal, capability, admitted_at, enrolled };
+    let admission = SessionAdmission { ordinal, capability, admitted_at, enrolled };
     if !shared.roster.accept(&context.public_key, context.id, admission) {
         // The session was replaced or ended in the meantime, so the capability will not be used.
         shared.publisher.lock().revoke(capability);

@@ -130,7 +130,7 @@ pub struct Jobs {
     replica: Arc<dyn Replica>,
     cluster: ClusterId,
     identity: Arc<Identity>,
-    mint: Mutex<JidGenerator>,
+    jid_generator: Mutex<JidGenerator>,
     pillar: Option<saltern_pillar::Pillars>,
     /// The threads that match operators' targets. Minions' targets run on other threads, so they
     /// cannot delay a job.
@@ -154,7 +154,15 @@ impl Jobs {
         let mint = Mutex::new(JidGenerator::new(replica.id(), LogicalTime::ZERO));
         let matching = FairWorkers::new(replica.blocking_runtime());
         let pillar_targets = FairSemaphore::new(PILLAR_TARGETS_MAX, PILLAR_TARGETS_WAITING_MAX);
-        Self { replica, cluster, identity, mint, pillar: None, matching, pillar_targets }
+        Self {
+            replica,
+            cluster,
+            identity,
+            jid_generator: mint,
+            pillar: None,
+            matching,
+            pillar_targets,
+        }
     }
 
     /// Submits a job on behalf of the master itself, recorded under the name `user`. No permissions
@@ -365,7 +373,7 @@ impl Jobs {
     /// Generates the jid and opening time for the given attempt. Later attempts skip ahead in time.
     fn generate_jid(&self, attempt: u8) -> (JobId, LogicalTime) {
         let now = self.replica.now().max(self.replica.tables().time());
-        let mut generator = self.mint.lock();
+        let mut generator = self.jid_generator.lock();
         generator.skip(u64::from(attempt) * JID_SKIP_TICKS);
         generator.next_jid(now)
     }

@@ -150,7 +150,7 @@ impl MinionMover {
 
             // Only an accepted minion has a seat, and can be asked to move. Any other is
             // disconnected.
-            if session.seat.is_some() {
+            if session.admission.is_some() {
                 self.asked.insert(session.id, now);
                 let message = ToMinion::Move {
                     to: None,

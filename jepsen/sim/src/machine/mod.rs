@@ -179,7 +179,7 @@ pub struct Master {
     pub lost_files: Cell<bool>,
     /// An older copy of the tables and the log, for a later rollback.
     copy: RefCell<Option<MemoryEngine>>,
-    common: SimContext,
+    sim_context: SimContext,
 }
 
 impl Master {
@@ -207,7 +207,7 @@ impl Master {
             lost_files: Cell::new(false),
             copy: RefCell::new(None),
             wall: WallClock::ahead(wall_skew_micros),
-            common: sim_context,
+            sim_context,
         })
     }
 
@@ -216,7 +216,7 @@ impl Master {
     ///
     /// Fails if the cluster's credentials cannot be created or stored.
     pub fn bootstrap(&self) -> Result<Fingerprint, String> {
-        let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
+        let entropy = SimEntropy::new(self.sim_context.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
         config.api_token_file = config.data_dir.join("api.token");
 
@@ -367,7 +367,7 @@ impl Master {
 
         // Assemble the node's simulated dependencies and its configuration.
         self.id.set(credentials.master);
-        let io = simulated_io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
+        let io = simulated_io(&self.sim_context, self.host, boot, &self.wall, &self.disk, switch);
         let dependencies = Dependencies {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
@@ -387,8 +387,8 @@ impl Master {
             follows_profile: false,
             configured_settings: Default::default(),
             group: GroupConfig {
-                snapshot_entries: self.common.shape.snapshot_entries,
-                log_keep_entries: self.common.shape.log_keep_entries,
+                snapshot_entries: self.sim_context.shape.snapshot_entries,
+                log_keep_entries: self.sim_context.shape.log_keep_entries,
                 ..self.timing()
             },
             disk_watch: None,
@@ -435,7 +435,7 @@ impl Master {
             ..
         }) = &mut bootstrap
         {
-            *level = self.common.shape.level;
+            *level = self.sim_context.shape.level;
         }
         Ok(bootstrap)
     }
@@ -451,7 +451,7 @@ impl Master {
     /// Returns the Raft configuration for the cluster's timing profile.
     fn timing(&self) -> GroupConfig {
         let mut group = GroupConfig::default();
-        group.set_timing(self.common.shape.profile.timing());
+        group.set_timing(self.sim_context.shape.profile.timing());
         group
     }
 }
@@ -485,7 +485,7 @@ pub struct Minion {
     pub disk: SimDisk,
     executions: Executions,
     ca_fingerprint: Fingerprint,
-    common: SimContext,
+    sim_context: SimContext,
 }
 
 impl Minion {
@@ -509,7 +509,7 @@ impl Minion {
             executions: Executions::new(host.name(), sim_context.history.clone()),
             ca_fingerprint,
             wall: WallClock::ahead(wall_skew_micros),
-            common: sim_context,
+            sim_context,
         })
     }
 
@@ -549,7 +549,7 @@ impl Minion {
     async fn serve(&self, switch: &KillSwitch) -> SoftwareResult {
         let config = saltern_minion::Config {
             masters: self
-                .common
+                .sim_context
                 .shape
                 .masters()
                 .map(|host| Address::new(host.name(), 4506))
@@ -573,7 +573,8 @@ impl Minion {
                 executions: self.executions.clone(),
             };
 
-            let io = simulated_io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
+            let io =
+                simulated_io(&self.sim_context, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
                 Ok(agent) => break agent,
                 // Retry until the disk works again, as a service manager would.

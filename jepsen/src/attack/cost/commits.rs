@@ -89,8 +89,8 @@ impl CommitSources {
     ///
     /// Fails if a commit cannot be built or a master does not answer at all.
     pub async fn send(&self, attack: &CostAttack<'_>) -> anyhow::Result<()> {
-        let ada = Author::new(attack.world, "ada")?;
-        let bob = Author::new(attack.world, "bob")?;
+        let ada = Author::new(attack.real_cluster, "ada")?;
+        let bob = Author::new(attack.real_cluster, "bob")?;
 
         self.send_hostile(attack, &ada).await?;
         self.send_largest(attack, &ada, &bob).await
@@ -99,7 +99,7 @@ impl CommitSources {
     /// Sends commits that exceed the masters' limits, and records whether each one is refused with
     /// the expected message.
     async fn send_hostile(&self, attack: &CostAttack<'_>, author: &Author) -> anyhow::Result<()> {
-        let real_cluster = attack.world;
+        let real_cluster = attack.real_cluster;
 
         // The arguments are the attacked route, a description for the report, the master's answer,
         // and a text that the answer must contain.
@@ -187,7 +187,7 @@ impl CommitSources {
         ada: &Author,
         bob: &Author,
     ) -> anyhow::Result<()> {
-        let real_cluster = attack.world;
+        let real_cluster = attack.real_cluster;
 
         // The arguments are the attacked route, a description for the report, the master's answer,
         // and a text that the answer must contain.
@@ -209,7 +209,7 @@ impl CommitSources {
         let second = TreeObjects::largest(EXECUTABLE)?;
         let mut previous = None;
         for objects in [&first, &second] {
-            let replaces = bob.uploaded_layer().await?;
+            let replaces = bob.last_upload().await?;
             let (pushed, uploaded) =
                 tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
             expect_success(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
@@ -471,7 +471,7 @@ impl Author {
 
     /// Returns the commit of the environment's last upload, which the next upload must replace.
     /// Returns `None` if there was no upload yet.
-    async fn uploaded_layer(&self) -> anyhow::Result<Option<ObjectId>> {
+    async fn last_upload(&self) -> anyhow::Result<Option<ObjectId>> {
         let offer =
             serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
         let answer = self.post("/v1/files/offer", "application/json", offer.as_bytes()).await?;

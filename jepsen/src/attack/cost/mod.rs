@@ -84,7 +84,7 @@ pub struct Report {
 /// inputs go to the first master.
 pub struct CostAttack<'a> {
     /// The test cluster under attack.
-    pub world: &'a RealCluster,
+    pub real_cluster: &'a RealCluster,
     testbed: &'a Testbed,
     tls_client: RawTlsClient,
     rogues: Rogues,
@@ -136,7 +136,7 @@ pub async fn run(inputs: &'static [ExpensiveInput]) -> anyhow::Result<Report> {
     )
     .await?;
     let attack = CostAttack {
-        world: &real_cluster,
+        real_cluster: &real_cluster,
         testbed: &testbed,
         tls_client,
         rogues,

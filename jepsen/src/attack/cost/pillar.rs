@@ -47,7 +47,7 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
 /// Pushes a pillar tree that gives the largest pillar to minions with the grain `large`. YAML
 /// aliases keep the files small.
 fn push_tree(attack: &CostAttack<'_>) -> anyhow::Result<()> {
-    let dir = attack.world.dir.path().join("largest-pillar");
+    let dir = attack.real_cluster.dir.path().join("largest-pillar");
     std::fs::create_dir(&dir)?;
     std::fs::write(dir.join("top.sls"), "base:\n  'G@large:true': [first, second]\n")?;
 
@@ -60,8 +60,9 @@ fn push_tree(attack: &CostAttack<'_>) -> anyhow::Result<()> {
         )?;
     }
 
-    let pushed =
-        attack.world.saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
+    let pushed = attack
+        .real_cluster
+        .saltern(&[0], &["files", "push", &dir.to_string_lossy(), "--pillar"])?;
     ensure!(pushed.status.success(), "{}", describe_output(&pushed));
     Ok(())
 }

@@ -274,7 +274,7 @@ pub(super) async fn rejoin(
     damage: &str,
 ) -> anyhow::Result<()> {
     let name = testbed.name(number);
-    let started_at = testbed.site.now();
+    let started_at = testbed.context.now();
 
     // The master must notice the corruption and exit.
     let process =
@@ -291,7 +291,7 @@ pub(super) async fn rejoin(
         if report.detectable_at_start && testbed.status(number).await.is_some() {
             let reason = format!("{damage}; check: {}", report.complaint.trim());
             let op = Op::RanCorrupt { master: name.clone(), cause: reason };
-            testbed.site.record("nemesis", op, OpOutcome::Done(0), started_at);
+            testbed.context.record("nemesis", op, OpOutcome::Done(0), started_at);
         }
 
         // The damage may be in a file that the master has not read yet, such as a snapshot that it
@@ -302,14 +302,14 @@ pub(super) async fn rejoin(
     testbed.cluster.fleet.masters[number].process = None;
 
     // Retry the rejoin until the cluster accepts it.
-    let deadline = testbed.site.now() + UP_TIMEOUT;
+    let deadline = testbed.context.now() + UP_TIMEOUT;
     loop {
         let rejoined = testbed.run_master_command(number, &["rejoin", "--force"])?;
         if rejoined.status.success() {
             break;
         }
         ensure!(
-            testbed.site.now() < deadline,
+            testbed.context.now() < deadline,
             "{name} does not rejoin: {}",
             describe_output(&rejoined)
         );

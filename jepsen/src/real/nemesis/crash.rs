@@ -172,7 +172,7 @@ impl Crash {
             victims.insert(testbed.name(leader));
         }
 
-        let deadline = testbed.site.now() + FIRE_TIMEOUT;
+        let deadline = testbed.context.now() + FIRE_TIMEOUT;
         loop {
             // Check for the exit before reading the log, which is complete once the process has
             // exited.
@@ -187,7 +187,7 @@ impl Crash {
             }
 
             // A fault that has not fired must not stay armed.
-            if testbed.site.now() > deadline {
+            if testbed.context.now() > deadline {
                 kill(testbed, victim);
                 return Ok(None);
             }
@@ -213,8 +213,8 @@ impl Crash {
             status.members.iter().filter_map(|member| member.last_log).max()
         };
         let target_index = last_log().await.map(|from| from + self.purged_after);
-        let deadline = testbed.site.now() + WAIT_TIMEOUT;
-        while last_log().await < target_index && testbed.site.now() < deadline {
+        let deadline = testbed.context.now() + WAIT_TIMEOUT;
+        while last_log().await < target_index && testbed.context.now() < deadline {
             tokio::time::sleep(10 * POLL).await;
         }
     }
@@ -301,8 +301,8 @@ fn control(testbed: &Testbed, member: Member) -> FaultControl {
 /// started.
 async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
     let control = control(testbed, member);
-    let deadline = testbed.site.now() + WAIT_TIMEOUT;
-    while control.hits().is_err() && testbed.site.now() < deadline {
+    let deadline = testbed.context.now() + WAIT_TIMEOUT;
+    while control.hits().is_err() && testbed.context.now() < deadline {
         tokio::time::sleep(POLL).await;
     }
     control.arm(fault)

@@ -94,7 +94,7 @@ impl Nemesis for Membership {
 /// Fails if no such master lists it within [`UP_TIMEOUT`].
 pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId> {
     let name = testbed.name(number);
-    let deadline = testbed.site.now() + UP_TIMEOUT;
+    let deadline = testbed.context.now() + UP_TIMEOUT;
     loop {
         for other in testbed.running() {
             let status = testbed.status(other).await.filter(|status| status.quorum);
@@ -104,7 +104,7 @@ pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId>
                 return Ok(member.id);
             }
         }
-        ensure!(testbed.site.now() < deadline, "no master lists {name}");
+        ensure!(testbed.context.now() < deadline, "no master lists {name}");
     }
 }
 
@@ -158,11 +158,11 @@ async fn request_join_token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
-    let deadline = testbed.site.now() + UP_TIMEOUT;
+    let deadline = testbed.context.now() + UP_TIMEOUT;
     loop {
         match testbed.client().post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await {
             Ok(response) => return Ok(response.value.token),
-            Err(error) => ensure!(testbed.site.now() < deadline, "no token: {error}"),
+            Err(error) => ensure!(testbed.context.now() < deadline, "no token: {error}"),
         }
     }
 }

@@ -47,7 +47,7 @@ impl Nemesis for QuorumLoss {
         testbed.isolated.mark(0..testbed.masters());
 
         // Pause the clients, and let the survivor catch up so that no acknowledged write is lost.
-        let clients_paused = testbed.site.pause_clients(QUIESCE_TIMEOUT).await;
+        let clients_paused = testbed.context.pause_clients(QUIESCE_TIMEOUT).await;
         ensure!(clients_paused.is_some(), "the clients did not pause in time");
         wait_until_caught_up(testbed, survivor).await?;
 
@@ -120,7 +120,7 @@ impl Nemesis for QuorumLoss {
 ///
 /// Fails if that takes longer than [`QUIESCE_TIMEOUT`].
 async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
-    let deadline = testbed.site.now() + QUIESCE_TIMEOUT;
+    let deadline = testbed.context.now() + QUIESCE_TIMEOUT;
     loop {
         let mut newest = 0;
         for number in testbed.running() {
@@ -137,7 +137,7 @@ async fn wait_until_caught_up(testbed: &Testbed, survivor: usize) -> anyhow::Res
         }
 
         ensure!(
-            testbed.site.now() < deadline,
+            testbed.context.now() < deadline,
             "{} holds {applied} of {newest} entries",
             testbed.name(survivor)
         );

@@ -72,9 +72,9 @@ pub async fn change_membership(
 ) -> anyhow::Result<()> {
     let name = testbed.name(number);
     let request = MemberRequest { change, master: name.clone(), master_list: None, dry_run: false };
-    let deadline = testbed.site.now() + 2 * UP_TIMEOUT;
+    let deadline = testbed.context.now() + 2 * UP_TIMEOUT;
     let mut last_result = String::from("nothing");
-    while testbed.site.now() < deadline {
+    while testbed.context.now() < deadline {
         // Do not send the request to the affected master, which may be about to leave.
         let mut client = testbed.client_without(&[number]);
         let pending = client.post::<_, MemberResponse>("/v1/cluster/members", &request);

@@ -52,8 +52,8 @@ impl Nemesis for LaggingFollower {
         // Wait until the others have appended enough entries to purge those that the follower
         // lacks.
         let start_index = highest_log_index(testbed).await;
-        let deadline = testbed.site.now() + BEHIND_TIMEOUT;
-        while testbed.site.now() < deadline
+        let deadline = testbed.context.now() + BEHIND_TIMEOUT;
+        while testbed.context.now() < deadline
             && highest_log_index(testbed).await < start_index + self.entries
         {
             tokio::time::sleep(Duration::from_millis(60)).await;

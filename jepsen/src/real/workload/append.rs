@@ -120,7 +120,7 @@ async fn next_element(client_context: &ClientContext, round: &SharedRound) -> Op
 /// Each minion's jobs form a list. An operation appends one element to between two and four lists
 /// at once, by submitting one job to their minions.
 async fn append(context: WorkloadContext, number: u64, round: SharedRound) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::APPEND + number);
     let process = format!("append-{}", number + 1);
     let all_lists: Vec<&String> = context.swarm.iter().take(LISTS).collect();
@@ -158,7 +158,7 @@ async fn append(context: WorkloadContext, number: u64, round: SharedRound) {
 /// Runs reading client `number` until the test run stops. Each operation fetches the job list from
 /// a random master, and records which elements of the current `round` each minion's jobs contain.
 async fn read(context: WorkloadContext, number: u64, round: SharedRound) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::APPEND + APPENDERS + number);
     let process = format!("lists-{}", number + 1);
     while !client_context.stop.is_cancelled() {

@@ -19,7 +19,7 @@ const JOBS_MAX: usize = 2_000;
 /// Listens to the event stream of master `number` until the run stops, and records the announced
 /// jobs in the history. Reopens the stream whenever it ends.
 pub(super) async fn run(context: WorkloadContext, number: usize) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let process = format!("events-{}", number + 1);
     while !client_context.stop.is_cancelled() {
         let mut client = client_context.client_of(number);

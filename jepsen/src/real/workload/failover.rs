@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Records every change of leader in the history, until the run stops.
 pub(super) async fn watch(context: WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut last: Option<(String, u64)> = None;
     while !client_context.stop.is_cancelled() {
         if let Some((master, term)) = leader_of(client_context).await
@@ -47,11 +47,11 @@ pub(super) async fn watch(context: WorkloadContext) {
 /// function converts it to the run's clock.
 pub fn record_swarm_events(context: &WorkloadContext, swarm: &mut Swarm) {
     let wall = SystemClock::new().wall_unix_micros();
-    let now = context.site.now();
+    let now = context.client_context.now();
     for event in swarm.take_events() {
         let ago = Duration::from_micros(wall.saturating_sub(event.at_us));
         let op = Op::Works { minion: event.minion, master: event.master };
-        context.site.history.note("swarm", op, 0, now.saturating_sub(ago));
+        context.client_context.history.note("swarm", op, 0, now.saturating_sub(ago));
     }
 }
 
@@ -61,7 +61,7 @@ pub fn record_swarm_events(context: &WorkloadContext, swarm: &mut Swarm) {
 /// A minion that is still detached at the timeout appears as detached in the history, where the
 /// checker reports it.
 pub async fn wait_for_all(context: &WorkloadContext, swarm: &mut Swarm, timeout: Duration) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut records_seen = 0;
 
     // Whether each minion is attached, or `None` until the history has a record about it.

@@ -32,7 +32,7 @@ const MINIONS_MAX: usize = 6;
 /// Runs job client `number` until the test run stops. Each operation submits a `test.echo` job with
 /// a unique argument to a few random simulated minions, and sometimes waits for the returns.
 pub(super) async fn run(context: WorkloadContext, number: u64) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::JOBS + number);
     let process = format!("jobs-{}", number + 1);
     let mut count = 0;
@@ -91,7 +91,7 @@ pub(super) async fn submit(
     expected: ExpectedJob,
     rng: &mut ChaCha8Rng,
 ) -> Option<JobId> {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let started_at = client_context.now();
     let (outcome, jid) = match client_context.write::<_, SubmittedJob>(rng, "/v1/jobs", job).await {
         WriteOutcome::Done(response) => {
@@ -113,12 +113,12 @@ pub(super) async fn wait(
     jid: JobId,
     rng: &mut ChaCha8Rng,
 ) {
-    let deadline = context.site.now() + WAIT;
-    while context.site.now() < deadline && !context.site.stop.is_cancelled() {
+    let deadline = context.client_context.now() + WAIT;
+    while context.client_context.now() < deadline && !context.client_context.stop.is_cancelled() {
         if read(context, process, jid, rng).await {
             return;
         }
-        context.site.sleep_random(rng, 60..160).await;
+        context.client_context.sleep_random(rng, 60..160).await;
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn read(
     jid: JobId,
     rng: &mut ChaCha8Rng,
 ) -> bool {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let started_at = client_context.now();
     let mut client = client_context.client_of(rng.random_range(0..client_context.masters()));
 

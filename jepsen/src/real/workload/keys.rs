@@ -17,7 +17,7 @@ const DECISIONS: [&str; 5] = ["accept", "reject", "accept", "reject", "delete"];
 /// Accepts, rejects or deletes the keys of random guest minions (those reserved for this workload)
 /// until the test run stops. Reads the key list after about half of these decisions.
 pub(super) async fn run(context: WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::KEYS);
     while !client_context.stop.is_cancelled() {
         let (Some(minion), Some(decision)) =
@@ -50,7 +50,7 @@ pub(super) async fn decide(
     decision: &str,
     rng: &mut ChaCha8Rng,
 ) -> bool {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let path = format!("/v1/keys/{decision}");
     let body = KeyDecision { select: KeySelection::Glob(minion.to_owned()), include_decided: true };
     let started_at = client_context.now();
@@ -76,7 +76,7 @@ pub(super) async fn decide(
 /// Reads all minion keys consistently from the master with index `master`, and records the result
 /// in the history under the client name `process`.
 pub(super) async fn read(context: &WorkloadContext, process: &str, master: usize) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let started_at = client_context.now();
     let mut client = client_context.client_of(master);
     let response =

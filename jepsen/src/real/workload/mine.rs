@@ -24,7 +24,7 @@ const WAIT: Duration = Duration::from_secs(4);
 /// Runs the mine client until the run stops. Each step increments one minion's number, has the
 /// minion send it to the mine, and reads the numbers of three random minions.
 pub(super) async fn run(context: WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::MINE);
     let mut counters = vec![0_u64; context.workers.len()];
 

@@ -134,7 +134,7 @@ pub struct MasterEndpoint {
 #[derive(Clone)]
 pub struct WorkloadContext {
     /// The masters' API sockets, and the run's history, clock and stop signal.
-    pub site: ClientContext,
+    pub client_context: ClientContext,
     /// The masters that may currently be cut off from a majority.
     pub isolated: IsolatedMasters,
     /// The ids of the minion processes that run jobs.
@@ -170,7 +170,7 @@ impl WorkloadContext {
         let swarm =
             (1..=testbed.layout.swarm).map(|number| format!("{SWARM_PREFIX}-{number}")).collect();
         Ok(Self {
-            site: testbed.site.clone(),
+            client_context: testbed.context.clone(),
             isolated: testbed.isolated.clone(),
             workers: Arc::new(workers.to_vec()),
             guests: Arc::new(guests.to_vec()),
@@ -222,7 +222,7 @@ impl WorkloadContext {
                 Workload::Append => append::start(self, clients),
                 Workload::Pushes => pushes::start(self, clients),
                 Workload::Events => {
-                    for number in 0..self.site.masters() {
+                    for number in 0..self.client_context.masters() {
                         clients.spawn(events::run(self.clone(), number));
                     }
                 }

@@ -36,7 +36,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) fn start(context: &WorkloadContext, clients: &mut JoinSet<()>) {
     let numbers = Arc::new(AtomicU64::new(0));
     for client in 0..CLIENTS {
-        clients.spawn(run(context.site.clone(), client, Arc::clone(&numbers)));
+        clients.spawn(run(context.client_context.clone(), client, Arc::clone(&numbers)));
     }
 }
 
@@ -146,7 +146,7 @@ async fn read(
 /// A revision that a master still does not serve after [`CATCH_UP_TIMEOUT`] gets no record, which
 /// the checker reports as missing.
 pub async fn read_all(context: &WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let deadline = client_context.now() + CATCH_UP_TIMEOUT;
     for operation in client_context.history.operations() {
         let Op::Push { number, commit: Some(commit) } = operation.op else { continue };

@@ -12,7 +12,7 @@ pub const CLIENTS: u64 = 6;
 /// Runs one reading client until the run stops. Each operation reads the registers (cluster
 /// settings that the test writes) or a recent job from a random master.
 pub(super) async fn run(context: WorkloadContext, number: u64) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::READS + number);
 
     // Each client has one read session, which passes the newest revision that it has seen from

@@ -35,7 +35,7 @@ const READ_BACK_EVERY: u64 = 4;
 /// and a revision is a Raft log index. The client writes increasing values and sometimes reads one
 /// back from a random master.
 pub(super) async fn run(context: WorkloadContext, number: usize) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::REGISTERS + number as u64);
     let (name, mut value) = NAMES[number];
     let process = format!("register-{}", number + 1);
@@ -84,7 +84,7 @@ pub(super) async fn read(
     at_least: u64,
     rng: &mut ChaCha8Rng,
 ) -> u64 {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let parameters = match mode {
         ReadMode::Consistent => "consistent=true".to_owned(),
         ReadMode::Session if at_least > 0 => format!("revision={at_least}"),

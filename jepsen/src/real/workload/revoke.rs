@@ -22,7 +22,7 @@ const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs one client until the run stops. It submits the key of a fake minion (a phantom), then
 /// alternately accepts and rejects the key and authenticates with it after each decision.
 pub(super) async fn run(context: WorkloadContext, number: u64) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::REVOKE + number);
     let process = format!("revoke-{}", number + 1);
     let Ok(phantom) = context.phantoms.create(&format!("phantom-{}", number + 1), &mut rng) else {
@@ -75,7 +75,7 @@ async fn authenticate(
     phantom: &Phantom,
     rng: &mut ChaCha8Rng,
 ) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let master_index = rng.random_range(0..context.endpoints.len());
     let started_at = client_context.now();
     let isolated_before = context.isolated.contains(master_index);

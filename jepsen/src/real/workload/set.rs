@@ -22,7 +22,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs one client that adds up to [`KEYS_MAX`] new minion keys to the cluster, or fewer if the run
 /// stops first. Each key belongs to a fake minion (a phantom).
 pub(super) async fn run(context: WorkloadContext, number: u64) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::SET + number);
     let process = format!("set-{}", number + 1);
     for count in 1..=KEYS_MAX {
@@ -64,7 +64,7 @@ pub(super) async fn run(context: WorkloadContext, number: u64) {
 
 /// Repeatedly reads all keys from random masters and records them, until the run stops.
 pub(super) async fn read(context: WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::SET + CLIENTS);
     while !client_context.stop.is_cancelled() {
         let permit = client_context.operation_permit().await;

@@ -35,7 +35,7 @@ const BATCH_SIZE: u32 = 1;
 /// Runs one client until the run stops. Each operation submits a job to one or two minion processes
 /// and sometimes waits for the returns. Most jobs record each of their starts on disk.
 pub(super) async fn run(context: WorkloadContext, number: u64) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::STARTS + number);
     let process = format!("starts-{}", number + 1);
     let mut count = 0;

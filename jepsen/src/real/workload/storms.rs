@@ -13,7 +13,7 @@ const JOBS: u32 = 12;
 /// Submits a burst of concurrent jobs to all simulated minions every few seconds, until the test
 /// run stops.
 pub(super) async fn run(context: WorkloadContext) {
-    let client_context = &context.site;
+    let client_context = &context.client_context;
     let mut rng = client_context.rng(stream::STORMS);
     let minions: BTreeSet<String> = context.swarm.iter().cloned().collect();
     let mut burst = 0;
@@ -28,7 +28,8 @@ pub(super) async fn run(context: WorkloadContext) {
             let context = context.clone();
             let minions = minions.clone();
             async move {
-                let mut rng = context.site.rng(stream::STORMS + u64::from(burst * JOBS + number));
+                let mut rng =
+                    context.client_context.rng(stream::STORMS + u64::from(burst * JOBS + number));
                 let token = format!("storm-{burst}-{number}");
                 let job = jobs::job_request("test.echo", token.clone(), &minions);
                 let expect = digest(&Value::String(token.clone()));

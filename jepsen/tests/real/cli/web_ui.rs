@@ -34,7 +34,7 @@ const PAGES: [&str; 9] = [
 
 /// A test cluster and a browser that shows the web UI of one of its masters.
 struct WebUiVisit {
-    world: RealCluster,
+    test_cluster: RealCluster,
     browser: Browser,
     /// The index of the master whose web UI the browser shows.
     ui_master: usize,
@@ -45,7 +45,7 @@ struct WebUiVisit {
 
 impl WebUiVisit {
     fn url_of(&self, number: usize, path: &str) -> String {
-        let fleet = &self.world.cluster.fleet;
+        let fleet = &self.test_cluster.cluster.fleet;
         format!("https://{}:{}{path}", fleet.masters[number].address, fleet.ports().api)
     }
 
@@ -58,7 +58,7 @@ impl WebUiVisit {
     /// checks that scripts cannot read the session cookie.
     fn sign_in(&mut self) -> anyhow::Result<()> {
         let token = std::fs::read_to_string(
-            self.world.cluster.fleet.masters[self.ui_master].data().join("api.token"),
+            self.test_cluster.cluster.fleet.masters[self.ui_master].data().join("api.token"),
         )?;
         self.open("/ui/keys")?;
         self.browser.wait_for("Sign in")?;
@@ -148,8 +148,11 @@ impl WebUiVisit {
     fn watch_a_push(&mut self, dead_master: &str) -> anyhow::Result<()> {
         self.open("/ui/files")?;
         self.browser.wait_for("This page updates itself.")?;
-        let revision =
-            crate::files::revisions::steps::push(&self.world, self.ui_master, "for the page")?;
+        let revision = crate::files::revisions::steps::push(
+            &self.test_cluster,
+            self.ui_master,
+            "for the page",
+        )?;
         self.browser.wait_for(&revision.commit.short())?;
         self.browser.tab_to("main a[href^='/ui/files?']")?;
         self.browser.press("Enter")?;
@@ -249,7 +252,7 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
     // follower's web UI, which outlives the leader.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
-        let mut visit = WebUiVisit { world: test_cluster, browser, ui_master: follower, report };
+        let mut visit = WebUiVisit { test_cluster, browser, ui_master: follower, report };
         visit.sign_in()?;
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
@@ -258,7 +261,7 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         visit.open("/ui/minions")?;
         visit.browser.wait_for("Connected: 4 of 4 minions")?;
         visit.start_job()?;
-        visit.world.kill_master(leader)?;
+        visit.test_cluster.kill_master(leader)?;
 
         // The job's page must show all returns without a reload, although the leader is dead.
         visit.browser.wait_for("4 of 4")?;
@@ -270,7 +273,7 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
 
         // The other pages still work, and they report the dead master.
         visit.open("/ui/")?;
-        let name = visit.world.cluster.fleet.masters[leader].name.clone();
+        let name = visit.test_cluster.cluster.fleet.masters[leader].name.clone();
         visit.browser.wait_for(&format!("{name} does not answer."))?;
         visit.browser.wait_for("One more failure of a voting master stops writes.")?;
         visit.read_the_report()?;
@@ -288,7 +291,7 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
 fn check_page_reports_its_dead_master(visit: &mut WebUiVisit) -> anyhow::Result<()> {
     visit.open("/ui/")?;
     visit.browser.wait_for("This page updates itself.")?;
-    visit.world.kill_master(visit.ui_master)?;
+    visit.test_cluster.kill_master(visit.ui_master)?;
     visit.browser.wait_for("This master has not answered since")?;
     let links = visit.browser.evaluate("document.querySelectorAll('#silent a').length")?;
     ensure!(links == json!(2), "{links} other masters are named");

@@ -26,7 +26,7 @@ type DamageFn = fn(&Path) -> anyhow::Result<()>;
 
 /// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
-    world: RealCluster,
+    test_cluster: RealCluster,
     /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
@@ -41,7 +41,7 @@ impl Fixture {
             ..RealClusterOptions::default()
         })
         .await?;
-        Ok(Self { world: test_cluster, value: 60_000 })
+        Ok(Self { test_cluster, value: 60_000 })
     }
 
     /// Increments the cluster setting `job_ttl_ms` `count` times through any of these `masters`,
@@ -50,7 +50,7 @@ impl Fixture {
         for _ in 0..count {
             let mut attempts_left = 40;
             let value = serde_json::json!(self.value + 1);
-            let mut client = self.world.cluster.client_of(masters);
+            let mut client = self.test_cluster.cluster.client_of(masters);
             while let Err(error) = client.put::<_, Value>("/v1/config/job_ttl_ms", &value).await {
                 attempts_left -= 1;
                 ensure!(attempts_left > 0, "{error}");
@@ -65,18 +65,18 @@ impl Fixture {
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
-        self.world.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
+        self.test_cluster.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
         Ok(())
     }
 
     fn data(&self, master: usize) -> PathBuf {
-        self.world.cluster.fleet.masters[master].data()
+        self.test_cluster.cluster.fleet.masters[master].data()
     }
 
     /// Runs `saltern-master ARGS…` with the configuration of a stopped master.
     fn command(&self, master: usize, args: &[&str]) -> anyhow::Result<Output> {
-        let mut command = Command::new(&self.world.cluster.fleet.binaries().master);
-        command.args(args).arg("-c").arg(self.world.cluster.fleet.masters[master].config());
+        let mut command = Command::new(&self.test_cluster.cluster.fleet.binaries().master);
+        command.args(args).arg("-c").arg(self.test_cluster.cluster.fleet.masters[master].config());
         Ok(command.output()?)
     }
 
@@ -90,10 +90,10 @@ impl Fixture {
         master: usize,
         others: &[usize],
     ) -> anyhow::Result<String> {
-        self.world.start_master(master)?;
+        self.test_cluster.start_master(master)?;
         let mut exit = None;
         for _ in 0..EXIT_POLLS_MAX {
-            let process = self.world.cluster.fleet.masters[master]
+            let process = self.test_cluster.cluster.fleet.masters[master]
                 .process
                 .as_mut()
                 .context("it was started")?;
@@ -106,12 +106,12 @@ impl Fixture {
 
         let exit = exit.context("a master with corrupt data goes on running")?;
         let log = exit.last_lines.join("\n");
-        self.world.cluster.fleet.masters[master].process = None;
+        self.test_cluster.cluster.fleet.masters[master].process = None;
         ensure!(exit.status.code() == Some(65), "the master exited with {:?}: {log}", exit.status);
 
         let command = format!(
             "saltern-master rejoin --config {}",
-            self.world.cluster.fleet.masters[master].config().display()
+            self.test_cluster.cluster.fleet.masters[master].config().display()
         );
         ensure!(
             log.contains("It does not vote, serve or replicate") && log.contains(&command),
@@ -144,8 +144,8 @@ impl Fixture {
             describe_output(&checked)
         );
 
-        self.world.start_master(master)?;
-        self.world.cluster.wait_for_voters(3).await?;
+        self.test_cluster.start_master(master)?;
+        self.test_cluster.cluster.wait_for_voters(3).await?;
         self.wait_for_latest_value(master).await?;
         let new_id = self.id_of(master, witness).await?;
         ensure!(new_id > old_id, "its id was {old_id} and is {new_id}");
@@ -155,13 +155,13 @@ impl Fixture {
     /// Returns the Raft id of `master` in the member list of the master `witness`.
     async fn id_of(&self, master: usize, witness: usize) -> anyhow::Result<u64> {
         let status = self
-            .world
+            .test_cluster
             .cluster
             .client(witness)
             .get::<ClusterStatus>("/v1/cluster/status", "")
             .await?
             .value;
-        let name = &self.world.cluster.fleet.masters[master].name;
+        let name = &self.test_cluster.cluster.fleet.masters[master].name;
         let member =
             status.members.iter().find(|member| member.name == *name).context("it is listed")?;
         Ok(member.id.0)
@@ -181,7 +181,7 @@ impl Fixture {
         // Make 30 writes through all masters, so that there is data to damage.
         self.write(&[0, 1, 2], 30).await?;
         self.wait_for_latest_value(master).await?;
-        self.world.kill_master(master)?;
+        self.test_cluster.kill_master(master)?;
         damage(&self.data(master)).with_context(|| label.to_owned())?;
 
         // The offline check must find the damage and exit with 65 (corrupt data).
@@ -202,13 +202,13 @@ impl Fixture {
         self.write(&others, 5)
             .await
             .with_context(|| format!("{label}: writing through the other masters"))?;
-        let name = self.world.cluster.fleet.masters[master].name.clone();
+        let name = self.test_cluster.cluster.fleet.masters[master].name.clone();
         let is_quarantined = move |status: &ClusterStatus| {
             let member = status.members.iter().find(|member| member.name == name);
             member
                 .is_some_and(|member| member.role == "quarantined" && member.quarantined.is_some())
         };
-        self.world
+        self.test_cluster
             .cluster
             .wait(others[0], "the quarantine to be shown", "/v1/cluster/status", is_quarantined)
             .await?;
@@ -335,10 +335,10 @@ async fn damaged_tables_and_an_outdated_log_on_the_first_master_are_detected() -
     // master list.
     fixture.write(&[0, 1, 2], 10).await?;
     fixture.wait_for_latest_value(0).await?;
-    fixture.world.kill_master(0)?;
-    copy(&fixture.data(0).join("log"), &fixture.world.dir.path().join("yesterday"))?;
-    fixture.world.start_master(0)?;
-    fixture.world.cluster.wait_for_voters(3).await?;
+    fixture.test_cluster.kill_master(0)?;
+    copy(&fixture.data(0).join("log"), &fixture.test_cluster.dir.path().join("yesterday"))?;
+    fixture.test_cluster.start_master(0)?;
+    fixture.test_cluster.cluster.wait_for_voters(3).await?;
 
     // Replace the log with the outdated copy.
     fixture

@@ -30,7 +30,7 @@ const PAUSE_DURATION: Duration = Duration::from_secs(31);
 
 /// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
-    world: RealCluster,
+    test_cluster: RealCluster,
     /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
@@ -45,13 +45,13 @@ impl Fixture {
             ..RealClusterOptions::default()
         })
         .await?;
-        Ok(Self { world: test_cluster, value: 60_000 })
+        Ok(Self { test_cluster, value: 60_000 })
     }
 
     /// Increments the cluster setting `job_ttl_ms` `count` times through any of these `masters`,
     /// retrying each write until it is acknowledged.
     async fn write(&mut self, masters: &[usize], count: u64) -> anyhow::Result<()> {
-        let mut client = self.world.cluster.client_of(masters);
+        let mut client = self.test_cluster.cluster.client_of(masters);
         for _ in 0..count {
             let mut attempts_left = 60;
             let value = serde_json::json!(self.value + 1);
@@ -69,18 +69,19 @@ impl Fixture {
     async fn wait_for_latest_value(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
-        self.world.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
+        self.test_cluster.cluster.wait(master, "the newest value", "/v1/config", newest).await?;
         Ok(())
     }
 
     /// Checks that a write through `master` fails because its disk is full. The CLI must exit with
     /// 75 and name the master, its data directory and the remedy.
     fn expect_disk_full_error(&self, master: usize) -> anyhow::Result<()> {
-        let output = self.world.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
+        let output =
+            self.test_cluster.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
         let printed = describe_output(&output);
         ensure!(output.status.code() == Some(75), "{printed}");
 
-        let member = &self.world.cluster.fleet.masters[master];
+        let member = &self.test_cluster.cluster.fleet.masters[master];
         for expected in [
             &format!("the disk of {} is exhausted", member.name),
             &member.data().display().to_string(),
@@ -106,22 +107,22 @@ impl Fixture {
     }
 
     fn data(&self, master: usize) -> PathBuf {
-        self.world.cluster.fleet.masters[master].data()
+        self.test_cluster.cluster.fleet.masters[master].data()
     }
 
     /// Tries to make `candidate` the leader by killing and restarting the current leader, up to
     /// four times. Succeeds even if another master still leads.
     async fn try_to_elect(&mut self, candidate: usize) -> anyhow::Result<()> {
         for _ in 0..4 {
-            let leader = self.world.leader(candidate).await?;
+            let leader = self.test_cluster.leader(candidate).await?;
             if leader == candidate {
                 return Ok(());
             }
 
-            self.world.kill_master(leader)?;
+            self.test_cluster.kill_master(leader)?;
             self.write(&[candidate], 1).await?;
-            self.world.start_master(leader)?;
-            self.world.cluster.wait_for_voters(3).await?;
+            self.test_cluster.start_master(leader)?;
+            self.test_cluster.cluster.wait_for_voters(3).await?;
         }
         Ok(())
     }
@@ -129,9 +130,9 @@ impl Fixture {
     /// Waits until `master` exits by itself, and returns its exit code and last log lines.
     async fn wait_for_exit(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
         let process =
-            self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
+            self.test_cluster.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
         let exit = process.wait(TIMEOUT).await.context("the master did not exit")?;
-        self.world.cluster.fleet.masters[master].process = None;
+        self.test_cluster.cluster.fleet.masters[master].process = None;
         Ok((exit.status.code(), exit.last_lines.join("\n")))
     }
 }
@@ -144,13 +145,13 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
 -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     fixture.write(&[0, 1, 2], 5).await?;
-    fixture.world.kill_master(1)?;
-    let config = fixture.world.cluster.fleet.masters[1].config();
+    fixture.test_cluster.kill_master(1)?;
+    let config = fixture.test_cluster.cluster.fleet.masters[1].config();
     let text = std::fs::read_to_string(&config)?;
 
     // Restart one master with a reserve that is larger than the free space of any disk.
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
-    fixture.world.start_master(1)?;
+    fixture.test_cluster.start_master(1)?;
     fixture.wait_for_disk_full_error(1).await?;
     fixture.write(&[0, 2], 20).await?;
     for number in [0, 2] {
@@ -158,16 +159,16 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     }
 
     // The master keeps running while it rejects writes.
-    let exit = fixture.world.cluster.fleet.masters[1]
+    let exit = fixture.test_cluster.cluster.fleet.masters[1]
         .process
         .as_mut()
         .and_then(|process| process.try_wait());
     ensure!(exit.is_none(), "it ended: {exit:?}");
 
     // The master stored nothing in the meantime. It catches up once its reserve is normal again.
-    fixture.world.kill_master(1)?;
+    fixture.test_cluster.kill_master(1)?;
     std::fs::write(&config, text)?;
-    fixture.world.start_master(1)?;
+    fixture.test_cluster.start_master(1)?;
     fixture.wait_for_latest_value(1).await
 }
 
@@ -244,15 +245,15 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
 
 /// Moves the second master's data directory to a new small file system, and restarts that master.
 async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
-    fixture.world.kill_master(1)?;
+    fixture.test_cluster.kill_master(1)?;
     let data = fixture.data(1);
-    let original_data = fixture.world.dir.path().join("kept");
+    let original_data = fixture.test_cluster.dir.path().join("kept");
     std::fs::rename(&data, &original_data)?;
     std::fs::create_dir(&data)?;
-    let volume = Volume::make(fixture.world.dir.path().join("volume.img"), data.clone())?;
+    let volume = Volume::make(fixture.test_cluster.dir.path().join("volume.img"), data.clone())?;
     run("cp", &["-a", &format!("{}/.", original_data.display()), &data.display().to_string()])?;
-    fixture.world.start_master(1)?;
-    fixture.world.cluster.wait_for_voters(3).await?;
+    fixture.test_cluster.start_master(1)?;
+    fixture.test_cluster.cluster.wait_for_voters(3).await?;
     Ok(volume)
 }
 
@@ -296,11 +297,12 @@ async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> a
     fixture.try_to_elect(1).await?;
 
     // Fill the disk. Its master must reject writes and must not lead, while the others continue.
-    let pid = fixture.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
+    let pid =
+        fixture.test_cluster.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
     let ballast = volume.fill()?;
     fixture.wait_for_disk_full_error(1).await?;
     fixture.write(&[0, 2], 20).await?;
-    ensure!(fixture.world.leader(0).await? != 1, "a master with a full disk is the leader");
+    ensure!(fixture.test_cluster.leader(0).await? != 1, "a master with a full disk is the leader");
 
     fixture.expect_disk_full_error(1)?;
 
@@ -308,7 +310,8 @@ async fn a_full_disk_rejects_writes_and_a_read_only_disk_stops_the_master() -> a
     std::fs::remove_file(ballast)?;
     fixture.wait_for_latest_value(1).await?;
     fixture.write(&[1], 5).await?;
-    let current_pid = fixture.world.cluster.fleet.masters[1].process.as_ref().map(|pid| pid.id());
+    let current_pid =
+        fixture.test_cluster.cluster.fleet.masters[1].process.as_ref().map(|pid| pid.id());
     ensure!(current_pid == Some(pid), "it recovered by a restart, not by itself");
 
     check_read_only_disk(&mut fixture, &volume).await
@@ -325,7 +328,7 @@ async fn check_read_only_disk(fixture: &mut Fixture, volume: &Volume) -> anyhow:
     ensure!(code == Some(74) && log.contains(&data), "{code:?}: {log}");
 
     // The master also refuses to start on the read-only disk.
-    fixture.world.start_master(1)?;
+    fixture.test_cluster.start_master(1)?;
     let (code, log) = fixture.wait_for_exit(1).await?;
     ensure!(code == Some(74) && log.contains(&data), "at the start {code:?}: {log}");
 
@@ -333,8 +336,8 @@ async fn check_read_only_disk(fixture: &mut Fixture, volume: &Volume) -> anyhow:
     fixture.write(&[0, 2], 5).await?;
     volume.unmount()?;
     volume.mount()?;
-    fixture.world.start_master(1)?;
-    fixture.world.cluster.wait_for_voters(3).await?;
+    fixture.test_cluster.start_master(1)?;
+    fixture.test_cluster.cluster.wait_for_voters(3).await?;
     for number in 0..3 {
         fixture.wait_for_latest_value(number).await?;
     }
@@ -359,13 +362,18 @@ async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Re
     let mut fixture = Fixture::new().await?;
 
     // Run a job, because the maintenance task flushes only the tables of jobs.
-    fixture.world.cluster.add_minions(&mut |_| {}).await?;
+    fixture.test_cluster.cluster.add_minions(&mut |_| {}).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
-    jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), TIMEOUT)
-        .await?;
+    jobs::run(
+        &mut fixture.test_cluster.cluster.client(1),
+        &jobs::for_all("test.ping", &[]),
+        TIMEOUT,
+    )
+    .await?;
 
     // Pause the master and fill its disk. Wait until its next flush is due.
-    let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
+    let process =
+        fixture.test_cluster.cluster.fleet.masters[1].process.take().context("it runs")?;
     ensure!(process.freeze_and_wait(TIMEOUT).await, "the master did not pause");
 
     let ballast = volume.fill()?;
@@ -387,9 +395,9 @@ async fn a_full_disk_under_a_paused_master_needs_only_free_space() -> anyhow::Re
     };
     tokio::time::timeout(TIMEOUT, noticed).await.with_context(|| process.read_log())?;
     fixture.write(&[0, 2], 20).await?;
-    fixture.world.cluster.fleet.masters[1].process = Some(process);
+    fixture.test_cluster.cluster.fleet.masters[1].process = Some(process);
     std::fs::remove_file(ballast)?;
     fixture.wait_for_latest_value(1).await?;
     fixture.write(&[1], 5).await?;
-    Ok(fixture.world.cluster.wait_for_voters(3).await?)
+    Ok(fixture.test_cluster.cluster.wait_for_voters(3).await?)
 }

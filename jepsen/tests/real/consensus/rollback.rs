@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A cluster of three masters under load, with a saved copy of the second master's data directory.
 struct Fixture {
-    world: RealCluster,
+    test_cluster: RealCluster,
     /// The acknowledged jobs that the test submitted directly.
     acknowledged: Vec<JobId>,
     /// A background task that keeps submitting jobs through any master. It returns the acknowledged
@@ -47,22 +47,22 @@ impl Fixture {
         });
 
         test_cluster.kill_master(1)?;
-        let mut fixture = Self { world: test_cluster, acknowledged: Vec::new(), load, stop };
+        let mut fixture = Self { test_cluster, acknowledged: Vec::new(), load, stop };
         let copied =
             Command::new("cp").arg("-a").arg(fixture.data()).arg(fixture.copy_path()).output()?;
         ensure!(copied.status.success(), "{}", describe_output(&copied));
 
-        fixture.world.start_master(1)?;
-        fixture.world.cluster.wait_for_voters(3).await?;
+        fixture.test_cluster.start_master(1)?;
+        fixture.test_cluster.cluster.wait_for_voters(3).await?;
         Ok(fixture)
     }
 
     fn data(&self) -> PathBuf {
-        self.world.cluster.fleet.masters[1].data()
+        self.test_cluster.cluster.fleet.masters[1].data()
     }
 
     fn copy_path(&self) -> PathBuf {
-        self.world.dir.path().join("copy")
+        self.test_cluster.dir.path().join("copy")
     }
 
     /// Waits for `age` and commits one more job. Then kills the second master and replaces its data
@@ -70,7 +70,7 @@ impl Fixture {
     async fn roll_back_after(&mut self, age: Duration) -> anyhow::Result<()> {
         tokio::time::sleep(age).await;
         self.write(1).await?;
-        self.world.kill_master(1)?;
+        self.test_cluster.kill_master(1)?;
         std::fs::remove_dir_all(self.data())?;
         Ok(std::fs::rename(self.copy_path(), self.data())?)
     }
@@ -80,12 +80,12 @@ impl Fixture {
     async fn write(&mut self, master: usize) -> anyhow::Result<()> {
         let submit = async {
             loop {
-                if let Some(ended) = self.world.cluster.fleet.first_dead() {
+                if let Some(ended) = self.test_cluster.cluster.fleet.first_dead() {
                     anyhow::bail!("{ended}");
                 }
 
                 match jobs::submit(
-                    &mut self.world.cluster.client(master),
+                    &mut self.test_cluster.cluster.client(master),
                     &jobs::for_all("test.ping", &[]),
                 )
                 .await
@@ -105,13 +105,13 @@ impl Fixture {
     /// Stops the load, and checks that all three masters are voters and that each has every
     /// acknowledged job.
     async fn check_nothing_is_lost(mut self) -> anyhow::Result<()> {
-        self.world.cluster.wait_for_voters(3).await?;
+        self.test_cluster.cluster.wait_for_voters(3).await?;
         self.stop.cancel();
         self.acknowledged.extend(self.load.await?);
 
         for master in 0..3 {
-            self.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
-            let mut client = self.world.cluster.client(master);
+            self.test_cluster.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
+            let mut client = self.test_cluster.cluster.client(master);
             for jid in &self.acknowledged {
                 let held = jobs::look_up(&mut client, *jid).await;
                 held.with_context(|| format!("master {} has lost the job {jid}", master + 1))?;
@@ -127,7 +127,7 @@ impl Fixture {
 async fn a_rolled_back_master_catches_up_while_the_others_continue() -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     fixture.roll_back_after(COPY_AGE).await?;
-    fixture.world.start_master(1)?;
+    fixture.test_cluster.start_master(1)?;
     for master in 0..3 {
         fixture.write(master).await?;
     }
@@ -140,38 +140,38 @@ async fn a_rolled_back_master_and_a_healthy_one_accept_writes_without_the_third(
     let mut fixture = Fixture::new().await?;
     fixture.roll_back_after(COPY_AGE).await?;
     fixture.write(0).await?;
-    fixture.world.kill_master(2)?;
-    fixture.world.start_master(1)?;
+    fixture.test_cluster.kill_master(2)?;
+    fixture.test_cluster.start_master(1)?;
     fixture.write(0).await?;
     fixture.write(1).await?;
-    fixture.world.start_master(2)?;
+    fixture.test_cluster.start_master(2)?;
     fixture.check_nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolled_back_master_and_a_lagging_one_do_not_elect_each_other() -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
-    fixture.world.kill_master(2)?;
+    fixture.test_cluster.kill_master(2)?;
     fixture.roll_back_after(COPY_AGE).await?;
 
     // Only the first master has all writes now. Restart it with a long election timeout, so that it
     // is no longer the leader and is the last to become a candidate.
-    fixture.world.kill_master(0)?;
-    let config = fixture.world.cluster.fleet.masters[0].config();
+    fixture.test_cluster.kill_master(0)?;
+    let config = fixture.test_cluster.cluster.fleet.masters[0].config();
     std::fs::write(
         &config,
         std::fs::read_to_string(&config)? + "election_ms_min: 4000\nelection_ms_max: 4100\n",
     )?;
-    fixture.world.start_master(0)?;
+    fixture.test_cluster.start_master(0)?;
     fixture
-        .world
+        .test_cluster
         .cluster
         .wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true)
         .await?;
 
     // The two outdated masters form a majority, but they must not elect one of themselves.
-    fixture.world.start_master(1)?;
-    fixture.world.start_master(2)?;
+    fixture.test_cluster.start_master(1)?;
+    fixture.test_cluster.start_master(2)?;
     fixture.write(1).await?;
     fixture.check_nothing_is_lost().await
 }
@@ -181,13 +181,14 @@ async fn a_master_rolled_back_past_a_voter_change_gets_a_new_share_of_the_ca_key
 -> anyhow::Result<()> {
     let mut fixture = Fixture::new().await?;
     for (change, voters) in [("demote", 2), ("promote", 3)] {
-        let changed = fixture.world.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
+        let changed =
+            fixture.test_cluster.saltern(&[0, 1], &["cluster", change, "master-3", "--yes"])?;
         ensure!(changed.status.success(), "{}", describe_output(&changed));
-        fixture.world.cluster.wait_for_voters(voters).await?;
+        fixture.test_cluster.cluster.wait_for_voters(voters).await?;
     }
 
     fixture.roll_back_after(Duration::ZERO).await?;
-    fixture.world.start_master(1)?;
-    crate::security::ca_key_shares::wait_for_ca_key_shares(&fixture.world, &[0, 1]).await?;
+    fixture.test_cluster.start_master(1)?;
+    crate::security::ca_key_shares::wait_for_ca_key_shares(&fixture.test_cluster, &[0, 1]).await?;
     fixture.check_nothing_is_lost().await
 }

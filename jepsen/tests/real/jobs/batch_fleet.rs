@@ -26,7 +26,7 @@ const BATCH_SIZE: u64 = MINIONS as u64 / 10;
 
 /// A test cluster of three masters with a swarm of simulated minions.
 struct BatchFleet {
-    world: RealCluster,
+    test_cluster: RealCluster,
     swarm: Swarm,
 }
 
@@ -57,22 +57,22 @@ impl BatchFleet {
 
     /// Kills the current leader and returns its index.
     async fn kill_leader(&mut self) -> anyhow::Result<usize> {
-        let leader = self.world.leader(0).await?;
-        self.world.kill_master(leader)?;
+        let leader = self.test_cluster.leader(0).await?;
+        self.test_cluster.kill_master(leader)?;
         Ok(leader)
     }
 
     /// Starts the master with index `number` again and waits until it serves requests.
     async fn restart_master(&mut self, number: usize) -> anyhow::Result<()> {
-        self.world.start_master(number)?;
-        self.world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+        self.test_cluster.start_master(number)?;
+        self.test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
         Ok(())
     }
 
     /// Looks up the job at any master except the one with index `killed`.
     async fn look_up_job(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
-        Ok(jobs::look_up(&mut self.world.cluster.client_of(&survivors), jid).await?)
+        Ok(jobs::look_up(&mut self.test_cluster.cluster.client_of(&survivors), jid).await?)
     }
 
     /// Polls the masters other than `killed` until the job's batch status satisfies `condition`,
@@ -105,14 +105,14 @@ impl BatchFleet {
     /// master other than `killed`.
     async fn wait_for_job(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivor = (killed + 1) % 3;
-        Ok(jobs::wait(&mut self.world.cluster.client(survivor), jid, SETTLE_TIMEOUT).await?)
+        Ok(jobs::wait(&mut self.test_cluster.cluster.client(survivor), jid, SETTLE_TIMEOUT).await?)
     }
 
     /// Runs `saltern` with `arguments` against the masters other than `killed`, and checks that it
     /// succeeds.
     fn saltern(&self, killed: usize, arguments: &[&str]) -> anyhow::Result<()> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
-        let output = self.world.saltern(&survivors, arguments)?;
+        let output = self.test_cluster.saltern(&survivors, arguments)?;
         ensure!(output.status.success(), "saltern {arguments:?}: {}", describe_output(&output));
         Ok(())
     }
@@ -129,7 +129,7 @@ async fn batches_on_300_minions_survive_killed_leaders_and_clis() -> anyhow::Res
     })
     .await?;
     let swarm = swarm::attach(&test_cluster, MINIONS, "").await?;
-    let mut fleet = BatchFleet { world: test_cluster, swarm };
+    let mut fleet = BatchFleet { test_cluster, swarm };
 
     a_batch_keeps_its_size_and_completes(&mut fleet).await?;
     batch_wait_and_failhard_are_honoured(&mut fleet).await?;
@@ -145,9 +145,9 @@ async fn batches_on_300_minions_survive_killed_leaders_and_clis() -> anyhow::Res
 /// Checks that a batch of 10% runs once on every minion and keeps to its size, although the CLI and
 /// the leader are killed.
 async fn a_batch_keeps_its_size_and_completes(fleet: &mut BatchFleet) -> anyhow::Result<()> {
-    let mut cli = Command::new(&fleet.world.cluster.fleet.binaries().cli)
+    let mut cli = Command::new(&fleet.test_cluster.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "test.sleep", "0.3"])
-        .env("SALTERN_SERVER", fleet.world.cluster.fleet.server_list())
+        .env("SALTERN_SERVER", fleet.test_cluster.cluster.fleet.server_list())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
@@ -156,7 +156,7 @@ async fn a_batch_keeps_its_size_and_completes(fleet: &mut BatchFleet) -> anyhow:
     let find_job = async {
         loop {
             let page = fleet
-                .world
+                .test_cluster
                 .cluster
                 .client(0)
                 .get::<JobPage>("/v1/jobs", "active=true")
@@ -214,7 +214,7 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.1)]);
     job.batch = Some(batch);
     job.subset = Some(SUBSET_SIZE);
-    let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
+    let jid = jobs::submit(&mut fleet.test_cluster.cluster.client(0), &job).await?.jid;
     fleet.wait_for_starts(jid, 16).await?;
     let killed = fleet.kill_leader().await?;
     let view = fleet.wait_for_job(killed, jid).await?;
@@ -239,7 +239,7 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
     // With `failhard`, a failing job starts at most two rounds and skips all other minions.
     let mut job = jobs::for_all("test.fail", &[]);
     job.batch = Some(Batch { size, wait_ms: 0, failhard: true });
-    let view = jobs::run(&mut fleet.world.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
+    let view = jobs::run(&mut fleet.test_cluster.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
     ensure!(
         skipped == view.missing.len() && skipped + view.returns.len() == MINIONS,
@@ -262,7 +262,7 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
 async fn pause_resume_and_kill_survive_the_leader(fleet: &mut BatchFleet) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.4)]);
     job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false });
-    let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
+    let jid = jobs::submit(&mut fleet.test_cluster.cluster.client(0), &job).await?.jid;
     let name = jid.to_string();
     fleet.wait_for_starts(jid, BATCH_SIZE + 1).await?;
 

@@ -67,11 +67,11 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
 
     // Start a Vault server and a web server on free ports.
     let free_address =
-        || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
+        || TcpListener::bind((lab.test_cluster.cluster.fleet.masters[0].address, 0))?.local_addr();
     let vault = free_address()?;
     let web = free_address()?;
 
-    let dir = lab.world.dir.path().to_owned();
+    let dir = lab.test_cluster.dir.path().to_owned();
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
     let serve = |line: String| {
         Process::start(
@@ -104,7 +104,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
 
     // Pillar from a watched directory and from sops works without `pillar_host_access`.
-    lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
+    lab.test_cluster.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
     configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
     lab.retry("saltern pillar show minion-1 | grep from-prod")
         .context("the top file of a watched directory counts")?;
@@ -234,7 +234,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
 
     // The source prints its process id, so equal results mean that it ran only once. Repeating a
     // request must not render again.
-    let minion = SocketMasters::new(&lab.world.cluster.fleet.minions[0].data());
+    let minion = SocketMasters::new(&lab.test_cluster.cluster.fleet.minions[0].data());
     let request =
         |request_id| Call::Pillar(PillarRequest { asked: request_id, ..PillarRequest::default() });
     lab.write("source", "echo process: $$")?;
@@ -276,16 +276,16 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
 
 /// Appends `lines` to a master's configuration file and restarts that master.
 async fn configure(lab: &mut PillarLab, master: usize, lines: &str) -> Result<()> {
-    let config = lab.world.cluster.fleet.masters[master].config();
+    let config = lab.test_cluster.cluster.fleet.masters[master].config();
     lab.write(&config.to_string_lossy(), &(fs::read_to_string(&config)? + lines))?;
-    lab.world.kill_master(master)?;
+    lab.test_cluster.kill_master(master)?;
     start_and_wait(lab, master).await
 }
 
 /// Starts a stopped master and waits until it serves requests.
 async fn start_and_wait(lab: &mut PillarLab, master: usize) -> Result<()> {
-    lab.world.start_master(master)?;
-    lab.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
+    lab.test_cluster.start_master(master)?;
+    lab.test_cluster.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await?;
     Ok(())
 }
 
@@ -339,10 +339,10 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     // run must still use the old value.
     lab.start_job("minion-1 state.apply run")?;
     lab.retry("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
-    let minion_master = lab.world.master_of(0, "minion-1").await?;
-    lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+    let minion_master = lab.test_cluster.master_of(0, "minion-1").await?;
+    lab.test_cluster.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     configure(&mut lab, minion_master, "pillar_merge_lists: true\n").await?;
-    lab.world.cluster.fleet.start_minion(0)?;
+    lab.test_cluster.cluster.fleet.start_minion(0)?;
     lab.retry("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
 
     // `configure` restarted that master with a changed pillar setting, which `doctor` must report.
@@ -361,31 +361,31 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
 
     // The secrets survive recovery from a lost quorum.
     let cluster = lab
-        .world
+        .test_cluster
         .cluster
         .client(0)
         .get::<ClusterStatus>("/v1/cluster/status", "")
         .await?
         .value
         .cluster;
-    (0..3).try_for_each(|master| lab.world.kill_master(master))?;
+    (0..3).try_for_each(|master| lab.test_cluster.kill_master(master))?;
     let cluster = cluster.to_string();
-    let root_key = lab.world.cluster.fleet.root_key_arguments();
+    let root_key = lab.test_cluster.cluster.fleet.root_key_arguments();
     let arguments =
         [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)]
             .concat();
-    let recovered = master_command(&lab.world, 0, &arguments)?;
+    let recovered = master_command(&lab.test_cluster, 0, &arguments)?;
     ensure!(recovered.status.success(), "{}", describe_output(&recovered));
 
     start_and_wait(&mut lab, 0).await?;
     lab.run(check_secrets_arrive)?;
 
     // They also survive a restore from the backup.
-    let archive = lab.world.dir.path().join("archive");
-    let data = lab.world.cluster.fleet.masters[0].data();
-    lab.world.kill_master(0)?;
+    let archive = lab.test_cluster.dir.path().join("archive");
+    let data = lab.test_cluster.cluster.fleet.masters[0].data();
+    lab.test_cluster.kill_master(0)?;
     fs::remove_dir_all(&data)?;
-    restore_backup(&lab.world, 0, &archive)?;
+    restore_backup(&lab.test_cluster, 0, &archive)?;
     start_and_wait(&mut lab, 0).await?;
     lab.run(check_secrets_arrive)?;
     lab.check_output(
@@ -395,10 +395,13 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     )?;
 
     // A practice restore has no root key, so it cannot decrypt the secrets.
-    lab.world.kill_master(0)?;
+    lab.test_cluster.kill_master(0)?;
     fs::remove_dir_all(&data)?;
-    let practice_restore =
-        master_command(&lab.world, 0, &["restore", &archive.to_string_lossy(), "--practice"])?;
+    let practice_restore = master_command(
+        &lab.test_cluster,
+        0,
+        &["restore", &archive.to_string_lossy(), "--practice"],
+    )?;
     ensure!(practice_restore.status.success(), "{}", describe_output(&practice_restore));
     start_and_wait(&mut lab, 0).await?;
 
@@ -426,10 +429,10 @@ touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     lab.retry("test -e $LAB/waits")?;
 
     // Kill the master while the template waits, so that its `mine.get` gets no reply.
-    lab.world.kill_master(0)?;
+    lab.test_cluster.kill_master(0)?;
     lab.retry(&format!(
         "touch $LAB/go; ls {}/outbox | grep {jid}",
-        lab.world.cluster.fleet.minions[0].data().display()
+        lab.test_cluster.cluster.fleet.minions[0].data().display()
     ))?;
     start_and_wait(&mut lab, 0).await?;
     lab.retry(&format!(

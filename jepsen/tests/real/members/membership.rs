@@ -38,7 +38,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(40);
 
 /// A test cluster whose masters join and leave.
 struct ElasticCluster {
-    world: RealCluster,
+    test_cluster: RealCluster,
     /// The indexes of the masters that are running members of the cluster.
     members: Vec<usize>,
 }
@@ -60,14 +60,14 @@ impl ElasticCluster {
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let cluster = Cluster { fleet, ca_fingerprint };
-        let mut fixture = Self { world: RealCluster { cluster, dir }, members: vec![0] };
+        let mut fixture = Self { test_cluster: RealCluster { cluster, dir }, members: vec![0] };
         fixture.wait_for_voters(1).await?;
         Ok(fixture)
     }
 
     /// Starts the minions and accepts their keys at the first master, which is the only one so far.
     async fn add_minions(&mut self) -> anyhow::Result<()> {
-        let cluster = &mut self.world.cluster;
+        let cluster = &mut self.test_cluster.cluster;
         for number in 0..MINIONS {
             cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
             cluster.fleet.start_minion(number)?;
@@ -85,22 +85,27 @@ impl ElasticCluster {
 
     /// Returns the logs of all minions, for use in error messages.
     fn minion_logs(&self) -> String {
-        let processes =
-            self.world.cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref());
+        let processes = self
+            .test_cluster
+            .cluster
+            .fleet
+            .minions
+            .iter()
+            .filter_map(|minion| minion.process.as_ref());
         processes.map(|process| process.read_log()).collect::<Vec<_>>().join("\n---\n")
     }
 
     /// Returns an API client that may use any current member.
     fn client(&self) -> Client {
-        self.world.cluster.client_of(&self.members)
+        self.test_cluster.cluster.client_of(&self.members)
     }
 
     /// Joins and starts the masters with the given indexes, and waits until all members are voters.
     async fn join(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
-        let token = self.world.cluster.join_token(u32::try_from(numbers.len())?).await?;
+        let token = self.test_cluster.cluster.join_token(u32::try_from(numbers.len())?).await?;
         for number in numbers {
-            self.world.cluster.fleet.join(*number, &token)?;
-            self.world.start_master(*number)?;
+            self.test_cluster.cluster.fleet.join(*number, &token)?;
+            self.test_cluster.start_master(*number)?;
             self.members.push(*number);
         }
         self.wait_for_voters(self.members.len()).await
@@ -118,7 +123,7 @@ impl ElasticCluster {
 
         for number in self.members.clone() {
             let what = format!("{count} masters to vote, as master {} sees it", number + 1);
-            self.world.cluster.wait(number, &what, "/v1/cluster/status", votes).await?;
+            self.test_cluster.cluster.wait(number, &what, "/v1/cluster/status", votes).await?;
         }
         Ok(())
     }
@@ -127,7 +132,7 @@ impl ElasticCluster {
     /// output. Fails unless the command exits with 0.
     fn run_cluster_command(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let command_line: Vec<&str> = ["cluster"].iter().chain(arguments).copied().collect();
-        let output = self.world.saltern(&self.members, &command_line)?;
+        let output = self.test_cluster.saltern(&self.members, &command_line)?;
         ensure!(
             output.status.code() == Some(0),
             "saltern {command_line:?}: {}",
@@ -137,23 +142,25 @@ impl ElasticCluster {
     }
 
     fn name(&self, number: usize) -> String {
-        self.world.cluster.fleet.masters[number].name.clone()
+        self.test_cluster.cluster.fleet.masters[number].name.clone()
     }
 
     async fn leader(&self) -> anyhow::Result<usize> {
-        self.world.leader(self.members[0]).await
+        self.test_cluster.leader(self.members[0]).await
     }
 
     /// Waits for the master with index `number` to exit by itself, and returns its exit status and
     /// output.
     async fn wait_for_exit(&mut self, number: usize) -> anyhow::Result<ProcessExit> {
-        let process =
-            self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
+        let process = self.test_cluster.cluster.fleet.masters[number]
+            .process
+            .as_mut()
+            .context("it was started")?;
         let exit = process
             .wait(EXIT_TIMEOUT)
             .await
             .with_context(|| format!("master {} goes on running", number + 1))?;
-        self.world.cluster.fleet.masters[number].process = None;
+        self.test_cluster.cluster.fleet.masters[number].process = None;
         Ok(exit)
     }
 
@@ -165,7 +172,7 @@ impl ElasticCluster {
         self.run_cluster_command(&["remove", &name, "--yes"])?;
         let exit = self.wait_for_exit(number).await?;
         require_removed(&exit)?;
-        self.world.start_master(number)?;
+        self.test_cluster.start_master(number)?;
         let again = self.wait_for_exit(number).await?;
         require_removed(&again)?;
 
@@ -231,7 +238,7 @@ impl Load {
 async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> anyhow::Result<()> {
     let mut fixture = ElasticCluster::begin().await?;
     fixture.add_minions().await.context("minions at the only master")?;
-    let load = Load::start(&fixture.world);
+    let load = Load::start(&fixture.test_cluster);
 
     fixture.join(&[1, 2]).await.context("from one to three")?;
     two_operators_at_once(&mut fixture).await.context("two operators")?;
@@ -251,7 +258,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     ensure!(acknowledged.len() > 20, "the load wrote {} times only", acknowledged.len());
 
     let last = fixture.members[0];
-    let mut client = fixture.world.cluster.client(last);
+    let mut client = fixture.test_cluster.cluster.client(last);
     for jid in &acknowledged {
         let view = jobs::wait(&mut client, *jid, SETTLE_TIMEOUT)
             .await
@@ -262,7 +269,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     // The last master cannot be removed.
     let name = fixture.name(last);
     let refused =
-        fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
+        fixture.test_cluster.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
     ensure!(
         refused.status.code() == Some(1) && describe_output(&refused).contains("only master"),
         "{}",
@@ -272,7 +279,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     // Each removal must have rotated the key that encrypts the secrets in the replicated state.
     let is_current = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
     let secrets = fixture
-        .world
+        .test_cluster
         .cluster
         .wait(last, "the newest state secret", "/v1/cluster/secrets", is_current)
         .await?;
@@ -306,7 +313,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
         status.members.iter().all(|member| member.state == MasterState::Active)
     };
     fixture
-        .world
+        .test_cluster
         .cluster
         .wait(leader, "three active masters", "/v1/cluster/status", settled)
         .await?;
@@ -327,7 +334,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
     let change = async |index: usize| {
         let body = request(fixture, others[index], Some(planned[index]), false);
         fixture
-            .world
+            .test_cluster
             .cluster
             .client(others[index])
             .post::<_, MemberResponse>("/v1/cluster/members", &body)
@@ -375,8 +382,8 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
 /// Checks a master that restarts with nothing left but its credentials. It must exit without voting
 /// or disturbing the leader, and must be able to rejoin under a new id.
 async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> anyhow::Result<()> {
-    fixture.world.kill_master(number)?;
-    let data = fixture.world.cluster.fleet.masters[number].data();
+    fixture.test_cluster.kill_master(number)?;
+    let data = fixture.test_cluster.cluster.fleet.masters[number].data();
     for name in ["log", "state", "snapshots"] {
         std::fs::remove_dir_all(data.join(name)).with_context(|| format!("{name} was there"))?;
     }
@@ -385,7 +392,7 @@ async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> 
         let _ = std::fs::remove_file(data.join(name));
     }
 
-    fixture.world.start_master(number)?;
+    fixture.test_cluster.start_master(number)?;
     let exit = fixture.wait_for_exit(number).await?;
     let log = exit.last_lines.join("\n");
     ensure!(
@@ -394,26 +401,27 @@ async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> 
         exit.status
     );
 
-    let mut rejoin = std::process::Command::new(&fixture.world.cluster.fleet.binaries().master);
-    let config = fixture.world.cluster.fleet.masters[number].config();
+    let mut rejoin =
+        std::process::Command::new(&fixture.test_cluster.cluster.fleet.binaries().master);
+    let config = fixture.test_cluster.cluster.fleet.masters[number].config();
     let output = rejoin.arg("rejoin").arg("-c").arg(config).output()?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
-    fixture.world.start_master(number)?;
+    fixture.test_cluster.start_master(number)?;
     fixture.wait_for_voters(fixture.members.len()).await
 }
 
 /// Checks a master that was removed while it was down. On restart it must learn of its removal from
 /// the other masters and exit, without becoming a member or raising the Raft term.
 async fn removed_while_dead(fixture: &mut ElasticCluster, number: usize) -> anyhow::Result<()> {
-    fixture.world.kill_master(number)?;
+    fixture.test_cluster.kill_master(number)?;
     fixture.members.retain(|member| *member != number);
     let name = fixture.name(number);
     fixture.run_cluster_command(&["remove", &name, "--yes"])?;
     fixture.wait_for_voters(fixture.members.len()).await?;
 
     let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
-    fixture.world.start_master(number)?;
+    fixture.test_cluster.start_master(number)?;
     let exit = fixture.wait_for_exit(number).await?;
     require_removed(&exit)?;
 
@@ -434,7 +442,7 @@ async fn demoted_stays_a_learner(
 
     // Wait for four of the leader's periodic checks, which would have promoted the master by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
-    let status = fixture.world.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
+    let status = fixture.test_cluster.cluster.wait_for_serving(number, SETTLE_TIMEOUT).await?;
     let member =
         status.members.iter().find(|member| member.name == name).context("it is listed")?;
     ensure!(member.role == "learner", "{member:?}");

@@ -23,7 +23,7 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
     faults.retain(|fault| !fault.contains("never struck"));
     assert_eq!(faults, Vec::<String>::new(), "the limit of memory is {GROWTH_KIB_MAX} KiB");
 
-    let struck: u64 = report.strikes.values().map(|strikes| strikes.done + strikes.cut).sum();
+    let struck: u64 = report.strikes.values().map(|strikes| strikes.done + strikes.closed).sum();
     assert!(struck > 300, "only {struck} strikes");
     Ok(())
 }

@@ -47,7 +47,7 @@ const HOST_CHANGED: &str = "Refused: the host has changed since the plan was mad
 /// A test cluster of three masters and five minions. Its methods are the steps of one test, and
 /// build on each other.
 struct PlanScenario {
-    world: RealCluster,
+    test_cluster: RealCluster,
     shell: Shell,
 }
 
@@ -59,11 +59,11 @@ async fn a_plan_does_what_it_showed_and_offline_minions_catch_up() -> anyhow::Re
         ..RealClusterOptions::default()
     })
     .await?;
-    let mut scenario = PlanScenario { shell: Shell::of(&test_cluster)?, world: test_cluster };
+    let mut scenario = PlanScenario { shell: Shell::of(&test_cluster)?, test_cluster };
     scenario.new_minions_enrol_and_apply_highstate()?;
     let plan = scenario.a_plan_separates_drift_from_intended_changes()?;
     scenario.the_web_ui_shows_the_plan(&plan)?;
-    scenario.world.kill_master(scenario.world.leader(0).await?)?;
+    scenario.test_cluster.kill_master(scenario.test_cluster.leader(0).await?)?;
     scenario.changes_since_planning_are_refused(&plan)?;
     scenario.an_offline_minion_gets_the_newest_deployment()?;
     scenario.unplanned_side_effects_are_refused()?;
@@ -76,7 +76,7 @@ impl PlanScenario {
     /// operator. Four use an enrolment token, and one uses autosign by grain.
     fn new_minions_enrol_and_apply_highstate(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
-        std::fs::create_dir(self.world.dir.path().join("salt"))?;
+        std::fs::create_dir(self.test_cluster.dir.path().join("salt"))?;
 
         for (name, text) in [
             ("top.sls", "base: {'*': [shop]}"),
@@ -84,14 +84,14 @@ impl PlanScenario {
             ("surprise.sls", SURPRISE),
             ("colour", colour),
         ] {
-            std::fs::write(self.world.dir.path().join("salt").join(name), text)?;
+            std::fs::write(self.test_cluster.dir.path().join("salt").join(name), text)?;
         }
 
         self.push("one")?;
         let token = self.run("saltern enrolment token 'minion-*' --uses 4")?;
         self.run("saltern enrolment autosign '*' id <(echo minion-5) --uses 1")?;
 
-        let cluster = &mut self.world.cluster;
+        let cluster = &mut self.test_cluster.cluster;
         for number in 0..5 {
             cluster.fleet.write_minion_config(number, &cluster.ca_fingerprint)?;
             let minion = &mut cluster.fleet.minions[number];
@@ -210,7 +210,7 @@ impl PlanScenario {
     /// writes `mine`. `check_file_contents` lists one word for each minion.
     fn changes_since_planning_are_refused(&mut self, plan: &str) -> anyhow::Result<()> {
         self.push("three")?;
-        self.world.cluster.fleet.start_minion(4)?;
+        self.test_cluster.cluster.fleet.start_minion(4)?;
         self.run("salt '*' test.ping && salt minion-3 grains.setval colour blue")?;
         self.run("echo mine | tee minion-2/shop.conf minion-2/colour > minion-3/hidden")?;
         self.stop(4)?;
@@ -233,7 +233,7 @@ impl PlanScenario {
         self.check_output(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
 
         // Minion-4 applies the queued plan when it reconnects. A second apply changes nothing more.
-        self.world.cluster.fleet.start_minion(3)?;
+        self.test_cluster.cluster.fleet.start_minion(3)?;
         self.shell.retry("grep two $LAB/minion-4/reloads")?;
         self.check_output(
             &format!("saltern apply {plan} 'minion-[12]'"),
@@ -246,7 +246,7 @@ impl PlanScenario {
         self.check_file_contents("reloads", "one,two one one,two one,two one")?;
 
         // The drift that the plan fixed is no longer reported.
-        let socket = self.world.cluster.fleet.masters[self.survivor()].socket();
+        let socket = self.test_cluster.cluster.fleet.masters[self.survivor()].socket();
         let drift = self.check_output(
             &format!("curl -s --unix-socket {} http://m/v1/drift", socket.display()),
             0,
@@ -282,7 +282,7 @@ impl PlanScenario {
             "saltern job why {} | grep 'superseded by a newer deployment'",
             last_word(&first)
         ))?;
-        self.world.cluster.fleet.start_minion(4)?;
+        self.test_cluster.cluster.fleet.start_minion(4)?;
         self.shell.retry("grep four $LAB/minion-5/reloads")?;
         self.check_file_contents("reloads", "one,two one one,two one,two,three,four one,four")
     }
@@ -314,7 +314,7 @@ impl PlanScenario {
              minion-4 > token",
         )?;
         let server = self.address(self.survivor());
-        let ca = &self.world.cluster.ca_fingerprint;
+        let ca = &self.test_cluster.cluster.ca_fingerprint;
         let limited = format!("saltern --server {server} --ca-fingerprint {ca} --token-file token");
         let plain = self.plan("'*'", 0, &[])?;
         let with_code = self.plan("minion-4 'pillar={a: b}'", 0, &[])?;
@@ -416,7 +416,11 @@ impl PlanScenario {
 
     /// Kills `minion-<number>`. Numbers start at 1.
     fn stop(&mut self, number: usize) -> anyhow::Result<()> {
-        self.world.cluster.fleet.minions[number - 1].process.take().context("it runs")?.kill();
+        self.test_cluster.cluster.fleet.minions[number - 1]
+            .process
+            .take()
+            .context("it runs")?
+            .kill();
         Ok(())
     }
 
@@ -430,12 +434,12 @@ impl PlanScenario {
 
     /// Returns the index of a master that is still running, given that at most one was killed.
     fn survivor(&self) -> usize {
-        usize::from(self.world.cluster.fleet.masters[0].process.is_none())
+        usize::from(self.test_cluster.cluster.fleet.masters[0].process.is_none())
     }
 
     /// Returns the URL of a master's API.
     fn address(&self, master: usize) -> String {
-        let fleet = &self.world.cluster.fleet;
+        let fleet = &self.test_cluster.cluster.fleet;
         format!("https://{}:{}", fleet.masters[master].address, fleet.ports().api)
     }
 }

@@ -74,7 +74,7 @@ struct Pin {
     alias: String,
     /// The path as the job gave it.
     original: String,
-    _place: ResolvedPath<'static>,
+    _location: ResolvedPath<'static>,
     _file: Option<File>,
 }
 
@@ -174,7 +174,7 @@ impl CheckedPaths {
         let original = path_use.path.display().to_string();
         let prefix = self.words[word_index].strip_suffix(&original).unwrap_or_default();
         self.words[word_index] = format!("{prefix}{alias}");
-        self.pins.push(Pin { alias, original, _place: location, _file: file });
+        self.pins.push(Pin { alias, original, _location: location, _file: file });
         Ok(())
     }
 }

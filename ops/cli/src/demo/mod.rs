@@ -169,7 +169,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
 #[expect(clippy::large_enum_variant, reason = "the demo creates only one report")]
 enum DemoOutcome {
     /// The report on killing the leader during a burst of jobs.
-    Storm(FailoverReport),
+    Failover(FailoverReport),
     /// The report on killing all masters of the leader's region.
     Regions(regions::RegionsReport),
 }
@@ -177,7 +177,7 @@ enum DemoOutcome {
 impl DemoOutcome {
     fn print(&self, narrator: &mut DemoNarrator) {
         match self {
-            Self::Storm(report) => report.print(narrator),
+            Self::Failover(report) => report.print(narrator),
             Self::Regions(report) => report.print(narrator),
         }
     }
@@ -185,7 +185,7 @@ impl DemoOutcome {
     /// Returns whether all the guarantees that the demo checks held.
     fn passed(&self) -> bool {
         match self {
-            Self::Storm(report) => report.passed(),
+            Self::Failover(report) => report.passed(),
             Self::Regions(report) => report.passed(),
         }
     }
@@ -257,5 +257,5 @@ async fn start_and_demonstrate(
     let report =
         failover::kill_leader_during_burst(&mut cluster, &mut states, clock, narrator).await?;
     states.finish(narrator).await?;
-    Ok((DemoOutcome::Storm(report), cluster))
+    Ok((DemoOutcome::Failover(report), cluster))
 }

@@ -56,7 +56,7 @@ pub struct ClusterFacts {
     pub running_drill: Option<String>,
     /// The minion whose key the drill may revoke, from `--sacrifice`. `None` unless the operator
     /// named a minion and its key is accepted.
-    pub sacrifice: Option<String>,
+    pub revocable_minion: Option<String>,
 }
 
 impl ClusterFacts {
@@ -88,7 +88,7 @@ impl ClusterFacts {
             api_reachable: BTreeSet::new(),
             drills_allowed: false,
             running_drill: None,
-            sacrifice: None,
+            revocable_minion: None,
         }
     }
 
@@ -336,7 +336,11 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>, String> {
     if action.kind == ActionKind::Revoke {
         let message = "name an accepted minion that can be spared: --sacrifice MINION";
-        return if cluster.sacrifice.is_some() { Ok(Vec::new()) } else { Err(message.to_owned()) };
+        return if cluster.revocable_minion.is_some() {
+            Ok(Vec::new())
+        } else {
+            Err(message.to_owned())
+        };
     }
 
     let Some(text) = &action.target else { return Ok(Vec::new()) };
@@ -546,7 +550,7 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
         }
         ActionKind::RotateSecret => "replace the state secret".into(),
         ActionKind::Revoke => {
-            let minion = cluster.sacrifice.as_deref().unwrap_or("?");
+            let minion = cluster.revocable_minion.as_deref().unwrap_or("?");
             format!("reject the key of {minion}, and accept it again after {seconds} s")
         }
         ActionKind::Restore => {

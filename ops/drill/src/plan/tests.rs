@@ -25,7 +25,7 @@ fn healthy_cluster(masters: usize) -> ClusterFacts {
         backup_age_s: Some(3_600),
         drills_allowed: true,
         running_drill: None,
-        sacrifice: Some("web-1".into()),
+        revocable_minion: Some("web-1".into()),
     }
 }
 
@@ -207,7 +207,7 @@ fn all_unmet_preconditions_are_reported_together_with_their_fixes() {
     cluster.drills_allowed = false;
     cluster.running_drill = Some("d7".into());
     cluster.api_reachable.remove("m3");
-    cluster.sacrifice = None;
+    cluster.revocable_minion = None;
     cluster.backup_age_s = Some(90_000);
 
     let preconditions = "masters_min: 5, minions_min: 99, backup_hours_max: 24";

@@ -125,7 +125,7 @@ fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
 
 /// A handle to the user-space switch that links the virtual hosts. Dropping it stops the switch.
 pub(super) struct Switch {
-    shared: Arc<SwitchCore>,
+    core: Arc<SwitchCore>,
     stop: CancellationToken,
     thread: Option<std::thread::JoinHandle<()>>,
 }
@@ -194,15 +194,15 @@ impl Switch {
             });
         })?;
 
-        Ok(Self { shared: core, stop, thread: Some(thread) })
+        Ok(Self { core, stop, thread: Some(thread) })
     }
 
     pub(super) fn apply(&self, grudge: &Grudge) {
-        self.shared.state.lock().impairments.apply(grudge);
+        self.core.state.lock().impairments.apply(grudge);
     }
 
     pub(super) fn set_access_link(&self, host: usize, link: AccessLink) {
-        let mut state = self.shared.state.lock();
+        let mut state = self.core.state.lock();
 
         // Advance the seed, so that each new link loses different packets than the previous one.
         let seed = state.seed.wrapping_add(2);
@@ -216,7 +216,7 @@ impl Switch {
     }
 
     pub(super) fn packet_counts(&self) -> PacketCounts {
-        self.shared.state.lock().impairments.packet_counts()
+        self.core.state.lock().impairments.packet_counts()
     }
 }
 

@@ -197,7 +197,7 @@ pub struct Initiator {
     noise: Noise,
     identity: Identity,
     minion: MinionId,
-    expectation: MasterRequirements,
+    requirements: MasterRequirements,
 }
 
 impl Initiator {
@@ -209,7 +209,7 @@ impl Initiator {
         requirements: MasterRequirements,
         entropy: &dyn Entropy,
     ) -> Self {
-        Self { noise: Noise::initiator(entropy), identity, minion, expectation: requirements }
+        Self { noise: Noise::initiator(entropy), identity, minion, requirements }
     }
 
     /// Returns the first handshake message, to send to the master.
@@ -264,7 +264,7 @@ impl Initiator {
         proof: &MasterProof,
         hash: &[u8; 32],
     ) -> Result<ProvenMaster, HandshakeError> {
-        let expected = self.expectation.ca;
+        let expected = self.requirements.ca;
         let found = proof.ca.fingerprint();
         if found != expected {
             return Err(HandshakeError::WrongCa { expected, found });
@@ -276,14 +276,14 @@ impl Initiator {
         // Another cluster with the same CA and a higher generation may have been restored from
         // the minion's cluster, so it passes here. Its master list must confirm that before the
         // minion trusts anything else from it.
-        if let Some(expected) = self.expectation.cluster
+        if let Some(expected) = self.requirements.cluster
             && expected != certificate.cluster
-            && certificate.generation <= self.expectation.generation_min
+            && certificate.generation <= self.requirements.generation_min
         {
             return Err(HandshakeError::WrongCluster { expected, found: certificate.cluster });
         }
-        if certificate.generation < self.expectation.generation_min {
-            let lowest = self.expectation.generation_min;
+        if certificate.generation < self.requirements.generation_min {
+            let lowest = self.requirements.generation_min;
             return Err(HandshakeError::OldGeneration { lowest, found: certificate.generation });
         }
 

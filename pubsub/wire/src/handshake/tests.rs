@@ -57,7 +57,7 @@ fn test_peers() -> HandshakePeers {
 }
 
 impl HandshakePeers {
-    fn expectation(&self) -> MasterRequirements {
+    fn requirements(&self) -> MasterRequirements {
         MasterRequirements {
             ca: self.ca.public_key().fingerprint(),
             cluster: Some(cluster()),
@@ -66,7 +66,7 @@ impl HandshakePeers {
     }
 
     fn initiator(&self) -> Initiator {
-        Initiator::new(self.minion.clone(), self.id.clone(), self.expectation(), &entropy(11))
+        Initiator::new(self.minion.clone(), self.id.clone(), self.requirements(), &entropy(11))
     }
 
     fn responder(&self) -> Responder {
@@ -197,7 +197,7 @@ fn another_cluster_and_a_fenced_generation_are_refused() {
 
     // The master belongs to another cluster of the same generation.
     let elsewhere = ClusterId::from_bytes([6; 16]);
-    let requirements = MasterRequirements { cluster: Some(elsewhere), ..peers.expectation() };
+    let requirements = MasterRequirements { cluster: Some(elsewhere), ..peers.requirements() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     let expected = HandshakeError::WrongCluster { expected: elsewhere, found: cluster() };
@@ -206,20 +206,20 @@ fn another_cluster_and_a_fenced_generation_are_refused() {
     // A master of another cluster with a higher generation passes, because its cluster may have
     // been restored from the minion's. Its master list is checked later.
     let requirements =
-        MasterRequirements { cluster: Some(elsewhere), generation_min: 2, ..peers.expectation() };
+        MasterRequirements { cluster: Some(elsewhere), generation_min: 2, ..peers.requirements() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     assert!(peers.verify_master(initiator, peers.responder()).is_ok(), "it may be a successor");
 
     // The master's certificate is older than the lowest generation that the minion accepts.
-    let requirements = MasterRequirements { generation_min: 4, ..peers.expectation() };
+    let requirements = MasterRequirements { generation_min: 4, ..peers.requirements() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     let expected = HandshakeError::OldGeneration { lowest: 4, found: 3 };
     assert_eq!(peers.verify_master(initiator, peers.responder()).err(), Some(expected));
 
     // The minion has not learned its cluster's id yet.
-    let requirements = MasterRequirements { cluster: None, ..peers.expectation() };
+    let requirements = MasterRequirements { cluster: None, ..peers.requirements() };
     let initiator =
         Initiator::new(peers.minion.clone(), peers.id.clone(), requirements, &entropy(11));
     assert!(
@@ -266,7 +266,7 @@ fn recorded_messages_cannot_be_replayed_in_another_session() {
 
     // Replay the master's reply to a minion with other random keys.
     let mut fresh =
-        Initiator::new(peers.minion.clone(), peers.id.clone(), peers.expectation(), &entropy(44));
+        Initiator::new(peers.minion.clone(), peers.id.clone(), peers.requirements(), &entropy(44));
     fresh.hello().expect("hello");
     assert_eq!(fresh.handle_answer(&answer).err(), Some(HandshakeError::Tampered { step: 2 }));
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
 
-static MEMO: OnceLock<Mutex<SignatureCache>> = OnceLock::new();
+static SIGNATURE_CACHE: OnceLock<Mutex<SignatureCache>> = OnceLock::new();
 
 /// A bounded set of digests of successful signature checks, which evicts the oldest first.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl SignatureCache {
 /// Enables the signature cache for the rest of the process's life, with space for the newest
 /// `count_max` valid signatures. A second call has no effect.
 pub fn enable(count_max: usize) {
-    MEMO.get_or_init(|| {
+    SIGNATURE_CACHE.get_or_init(|| {
         Mutex::new(SignatureCache { known: BTreeSet::new(), order: VecDeque::new(), count_max })
     });
 }
@@ -46,19 +46,19 @@ pub fn enable(count_max: usize) {
 /// Returns the cache key for a signature check: a hash of the public `key`, the signed bytes
 /// (`framed`) and `signature`. Returns `None` if the cache is disabled.
 pub(crate) fn digest_of(key: &[u8; 32], framed: &[u8], signature: &[u8; 64]) -> Option<[u8; 32]> {
-    MEMO.get()?;
+    SIGNATURE_CACHE.get()?;
     // The key and the signature have fixed lengths, so the concatenation is unambiguous.
     Some(*blake3::Hasher::new().update(key).update(signature).update(framed).finalize().as_bytes())
 }
 
 /// Returns whether the signature check with this `digest` has succeeded before.
 pub(crate) fn is_known(digest: &[u8; 32]) -> bool {
-    MEMO.get().is_some_and(|cache| cache.lock().known.contains(digest))
+    SIGNATURE_CACHE.get().is_some_and(|cache| cache.lock().known.contains(digest))
 }
 
 /// Records that the signature check with this `digest` succeeded, if the cache is enabled.
 pub(crate) fn record_valid(digest: [u8; 32]) {
-    if let Some(cache) = MEMO.get() {
+    if let Some(cache) = SIGNATURE_CACHE.get() {
         cache.lock().insert(digest);
     }
 }

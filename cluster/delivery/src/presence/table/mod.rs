@@ -144,7 +144,7 @@ struct Peer {
     /// that was accepted from the peer.
     last_accepted: Option<(u64, u64)>,
     /// The sessions of the minions that are attached to the peer.
-    seats: BTreeMap<MinionId, AttachedMinion>,
+    sessions: BTreeMap<MinionId, AttachedMinion>,
     /// The changes that this master has yet to send to the peer.
     outgoing: OutgoingUpdates,
 }
@@ -167,7 +167,7 @@ pub struct PresenceTable {
     /// A random id of this run of the master, by which peers detect a restart.
     boot: u64,
     /// The sessions of the minions that are attached to this master.
-    seats: BTreeMap<MinionId, AttachedMinion>,
+    sessions: BTreeMap<MinionId, AttachedMinion>,
     peers: BTreeMap<MasterId, Peer>,
     /// The last master and the departure time of each disconnected minion.
     departures: BTreeMap<MinionId, (MasterId, LogicalTime)>,
@@ -184,7 +184,7 @@ impl PresenceTable {
         Self {
             own,
             boot,
-            seats: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             peers: BTreeMap::new(),
             departures: BTreeMap::new(),
             attach_capacity: AttachCapacity::default(),
@@ -244,7 +244,7 @@ impl PresenceTable {
         let minion = session.minion.clone();
         let from = self.master_of(&minion);
         self.departures.remove(&minion);
-        self.seats.insert(minion.clone(), session);
+        self.sessions.insert(minion.clone(), session);
         self.mark_changed(&minion);
         let mut change = PresenceChange::default();
         change.note(minion, from, Some(self.own));
@@ -255,7 +255,7 @@ impl PresenceTable {
     /// resulting change in the cluster's presence.
     pub fn detach(&mut self, minion: &MinionId, at: LogicalTime) -> PresenceChange {
         let mut change = PresenceChange::default();
-        if self.seats.remove(minion).is_some() {
+        if self.sessions.remove(minion).is_some() {
             self.mark_changed(minion);
             self.record_departure(Some(self.own), self.own, minion, at, &mut change);
         }
@@ -265,7 +265,7 @@ impl PresenceTable {
     /// Records the round-trip time, in microseconds, that an attached minion measured. The value is
     /// stored and sent to peers only if it differs significantly from the previous one.
     pub fn note_round_trip(&mut self, minion: &MinionId, round_trip_us: u64) {
-        let Some(session) = self.seats.get_mut(minion) else { return };
+        let Some(session) = self.sessions.get_mut(minion) else { return };
         if session.round_trip_us.is_none_or(|before| round_trip_changed(before, round_trip_us)) {
             session.round_trip_us = Some(round_trip_us);
             self.mark_changed(minion);
@@ -275,7 +275,7 @@ impl PresenceTable {
     /// Stores the status that an attached minion's agent reports. Returns whether the status
     /// changed, which is `false` if the minion is not attached to this master.
     pub fn note_agent(&mut self, minion: &MinionId, agent: &AgentReport) -> bool {
-        let Some(session) = self.seats.get_mut(minion).filter(|session| session.agent != *agent)
+        let Some(session) = self.sessions.get_mut(minion).filter(|session| session.agent != *agent)
         else {
             return false;
         };
@@ -288,7 +288,7 @@ impl PresenceTable {
     /// masters.
     pub fn agents_elsewhere(&self, minion: &MinionId, now: Duration) -> Vec<AgentReport> {
         let responsive = self.peers.values().filter(|peer| has_recent_update(peer, now));
-        responsive.filter_map(|peer| Some(peer.seats.get(minion)?.agent.clone())).collect()
+        responsive.filter_map(|peer| Some(peer.sessions.get(minion)?.agent.clone())).collect()
     }
 
     /// Applies a presence update from the master `from`. Returns the response for the sender and
@@ -329,7 +329,8 @@ impl PresenceTable {
                 update.attached.iter().map(|session| &session.minion).collect();
             let latest =
                 update.attached.iter().map(|session| session.since).max().unwrap_or_default();
-            let unlisted = peer.seats.values().filter(|session| !listed.contains(&session.minion));
+            let unlisted =
+                peer.sessions.values().filter(|session| !listed.contains(&session.minion));
             departures.extend(unlisted.map(|session| Departure {
                 minion: session.minion.clone(),
                 at: session.since.max(latest),
@@ -343,7 +344,7 @@ impl PresenceTable {
             let before = self.master_of(&minion);
             self.departures.remove(&minion);
             if let Some(peer) = self.peers.get_mut(&from) {
-                peer.seats.insert(minion.clone(), session);
+                peer.sessions.insert(minion.clone(), session);
             }
 
             let after = self.master_of(&minion);
@@ -352,7 +353,8 @@ impl PresenceTable {
 
         for Departure { minion, at } in departures {
             let before = self.master_of(&minion);
-            if self.peers.get_mut(&from).is_some_and(|peer| peer.seats.remove(&minion).is_some()) {
+            if self.peers.get_mut(&from).is_some_and(|peer| peer.sessions.remove(&minion).is_some())
+            {
                 self.record_departure(before, from, &minion, at, &mut change);
             }
         }
@@ -368,7 +370,7 @@ impl PresenceTable {
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
         let departures = &self.departures;
-        let sessions = &self.seats;
+        let sessions = &self.sessions;
         let outgoing = &mut self.peers.get_mut(&to)?.outgoing;
         outgoing.sequence += 1;
 
@@ -439,18 +441,18 @@ impl PresenceTable {
     pub fn poll_lost(&mut self, now: Duration, at: LogicalTime) -> PresenceChange {
         let mut change = PresenceChange::default();
         let is_lost = |(_, peer): &(&MasterId, &mut Peer)| {
-            !peer.seats.is_empty() && now.saturating_sub(peer.last_update_at) >= LOST_AFTER
+            !peer.sessions.is_empty() && now.saturating_sub(peer.last_update_at) >= LOST_AFTER
         };
         let mut lost_sessions = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(is_lost) {
             peer.last_accepted = None;
-            lost_sessions.extend(peer.seats.keys().map(|minion| (*id, minion.clone())));
+            lost_sessions.extend(peer.sessions.keys().map(|minion| (*id, minion.clone())));
         }
 
         for (master, minion) in lost_sessions {
             let before = self.master_of(&minion);
             if let Some(peer) = self.peers.get_mut(&master) {
-                peer.seats.remove(&minion);
+                peer.sessions.remove(&minion);
             }
             self.record_departure(before, master, &minion, at, &mut change);
         }
@@ -480,7 +482,7 @@ impl PresenceTable {
         };
 
         // `seats` holds the minion sessions of a master. Look at this master's own first.
-        if let Some(session) = self.seats.get(minion) {
+        if let Some(session) = self.sessions.get(minion) {
             return from_session(Presentness::Connected, self.own, session);
         }
 
@@ -488,7 +490,7 @@ impl PresenceTable {
         let peer_sessions = self
             .peers
             .iter()
-            .filter_map(|(id, peer)| peer.seats.get(minion).map(|session| (*id, peer, session)));
+            .filter_map(|(id, peer)| peer.sessions.get(minion).map(|session| (*id, peer, session)));
         let attach_time = |(_, _, session): &(MasterId, &Peer, &AttachedMinion)| session.since;
         let responsive = peer_sessions
             .clone()
@@ -530,7 +532,8 @@ impl PresenceTable {
     /// Returns the number of sessions that `master` last reported, or `None` if it is not a known
     /// master.
     pub fn sessions_of(&self, master: MasterId) -> Option<u64> {
-        let seats = if master == self.own { &self.seats } else { &self.peers.get(&master)?.seats };
+        let seats =
+            if master == self.own { &self.sessions } else { &self.peers.get(&master)?.sessions };
         u64::try_from(seats.len()).ok()
     }
 
@@ -549,18 +552,20 @@ impl PresenceTable {
             .peers
             .values()
             .filter(|peer| has_recent_update(peer, now))
-            .flat_map(|peer| peer.seats.keys());
-        self.seats.keys().chain(peers).cloned().collect()
+            .flat_map(|peer| peer.sessions.keys());
+        self.sessions.keys().chain(peers).cloned().collect()
     }
 
     /// Returns the master that `minion` is attached to. This master takes precedence, and otherwise
     /// the peer with the newest session. Returns `None` if no master has reported a session.
     fn master_of(&self, minion: &MinionId) -> Option<MasterId> {
-        if self.seats.contains_key(minion) {
+        if self.sessions.contains_key(minion) {
             return Some(self.own);
         }
-        let attached_peers =
-            self.peers.iter().filter_map(|(id, peer)| Some((peer.seats.get(minion)?.since, *id)));
+        let attached_peers = self
+            .peers
+            .iter()
+            .filter_map(|(id, peer)| Some((peer.sessions.get(minion)?.since, *id)));
         attached_peers.max().map(|(_, id)| id)
     }
 

@@ -15,7 +15,7 @@ fn at(seconds: u64) -> LogicalTime {
 }
 
 /// Returns the session of the minion `name`, which attached at `since` seconds.
-fn seat(name: &str, since: u64) -> AttachedMinion {
+fn session_of(name: &str, since: u64) -> AttachedMinion {
     AttachedMinion {
         minion: minion(name),
         ordinal: Ordinal(1),
@@ -85,7 +85,7 @@ fn assert_presence(
 #[test]
 fn arrivals_and_departures_reach_the_other_master() {
     let [mut one, mut two] = tables();
-    assert_eq!(arrived(&one.attach(seat("a", 5))).len(), 1);
+    assert_eq!(arrived(&one.attach(session_of("a", 5))).len(), 1);
 
     // The expected tuples hold the status, the master's id, and the time of the last change in
     // seconds.
@@ -96,7 +96,7 @@ fn arrivals_and_departures_reach_the_other_master() {
     assert_eq!(two.coverage(SECOND), Coverage { responsive: 2, all: 2 });
 
     // After the first full list, an update holds only the changes.
-    one.attach(seat("b", 6));
+    one.attach(session_of("b", 6));
     one.detach(&minion("a"), at(7));
     let update = one.poll_update(MasterId(2)).expect("a peer");
     assert!(
@@ -118,7 +118,7 @@ fn arrivals_and_departures_reach_the_other_master() {
 #[test]
 fn a_lost_message_is_noticed_and_repaired() {
     let [mut one, mut two] = tables();
-    one.attach(seat("a", 1));
+    one.attach(session_of("a", 1));
     sync(&mut one, &mut two, SECOND);
     one.detach(&minion("a"), at(2));
 
@@ -128,7 +128,7 @@ fn a_lost_message_is_noticed_and_repaired() {
     assert_eq!(lost(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("a")]));
 
     // The update is lost but the sender believes that it arrived. The receiver detects the gap.
-    one.attach(seat("b", 3));
+    one.attach(session_of("b", 3));
     one.poll_update(MasterId(2)).expect("a peer");
     one.handle_ack(MasterId(2), Some(PresenceAck::Taken));
     assert_eq!(arrived(&sync(&mut one, &mut two, SECOND)), BTreeSet::from([minion("b")]));
@@ -137,13 +137,13 @@ fn a_lost_message_is_noticed_and_repaired() {
 #[test]
 fn restarted_master_replaces_its_earlier_sessions() {
     let [mut one, mut two] = tables();
-    one.attach(seat("a", 1));
+    one.attach(session_of("a", 1));
     sync(&mut one, &mut two, SECOND);
 
     // Master 1 restarts with a new boot id and a different minion.
     let mut restarted = PresenceTable::new(MasterId(1), 11);
     restarted.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
-    restarted.attach(seat("b", 9));
+    restarted.attach(session_of("b", 9));
     let change = sync(&mut restarted, &mut two, 2 * SECOND);
     assert_eq!(
         (arrived(&change), lost(&change)),
@@ -153,7 +153,7 @@ fn restarted_master_replaces_its_earlier_sessions() {
     // A restarted receiver also requests a full list.
     let mut fresh = PresenceTable::new(MasterId(2), 21);
     fresh.set_peers(&BTreeSet::from([MasterId(1), MasterId(2)]), Duration::ZERO);
-    restarted.attach(seat("c", 10));
+    restarted.attach(session_of("c", 10));
     sync(&mut restarted, &mut fresh, 3 * SECOND);
     assert_eq!(fresh.connected(3 * SECOND), BTreeSet::from([minion("b"), minion("c")]));
 }
@@ -163,8 +163,8 @@ fn restarted_master_replaces_its_earlier_sessions() {
 #[test]
 fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere() {
     let [mut one, mut two] = tables();
-    one.attach(seat("a", 1));
-    one.attach(seat("b", 1));
+    one.attach(session_of("a", 1));
+    one.attach(session_of("b", 1));
     sync(&mut one, &mut two, SECOND);
 
     // Master 1 falls silent. Any minion might be attached to it. The expected tuples hold the
@@ -175,7 +175,7 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
     assert_eq!(two.coverage(silent_at), Coverage { responsive: 1, all: 2 });
 
     // Minion b moves to master 2.
-    let change = two.attach(seat("b", 8));
+    let change = two.attach(session_of("b", 8));
     assert_eq!(
         (arrived(&change), moved(&change)),
         (BTreeSet::new(), vec![(minion("b"), 1, 2)]),
@@ -199,7 +199,7 @@ fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere(
 #[test]
 fn removed_minions_and_masters_are_forgotten() {
     let [mut one, _] = tables();
-    one.attach(seat("a", 1));
+    one.attach(session_of("a", 1));
     one.detach(&minion("a"), at(2));
     assert_presence(&one, "a", LOST_AFTER, (Disconnected, Some(1), Some(2)));
     one.forget(|_| false);
@@ -246,11 +246,11 @@ fn successive_changes_merge_into_their_net_effect() {
 #[test]
 fn moving_minion_stays_connected_and_each_master_sees_one_move() {
     let [mut one, mut two] = tables();
-    one.attach(seat("a", 1));
+    one.attach(session_of("a", 1));
     sync(&mut one, &mut two, SECOND);
 
     // The minion attaches to master 2 before it detaches from master 1.
-    assert_eq!(moved(&two.attach(seat("a", 5))), [(minion("a"), 1, 2)]);
+    assert_eq!(moved(&two.attach(session_of("a", 5))), [(minion("a"), 1, 2)]);
     assert!(sync(&mut two, &mut one, SECOND).is_empty(), "it is still here");
     assert_eq!(moved(&one.detach(&minion("a"), at(6))), [(minion("a"), 1, 2)]);
     assert!(sync(&mut one, &mut two, SECOND).is_empty(), "that was known");
@@ -260,7 +260,7 @@ fn moving_minion_stays_connected_and_each_master_sees_one_move() {
 #[test]
 fn round_trip_is_sent_only_if_it_differs_and_is_not_a_presence_change() {
     let [mut one, mut two] = tables();
-    one.attach(seat("a", 1));
+    one.attach(session_of("a", 1));
     sync(&mut one, &mut two, SECOND);
 
     let round_trip = |table: &PresenceTable| table.where_is(&minion("a"), SECOND).round_trip_us;

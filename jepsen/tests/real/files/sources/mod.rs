@@ -27,7 +27,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// A test cluster of three masters, with a shell that runs transcripts (files of commands and their
 /// expected results) against it.
 pub struct TranscriptRunner {
-    world: RealCluster,
+    test_cluster: RealCluster,
     shell: Shell,
     /// Shell code that runs before each transcript line. It defines the masters' addresses and
     /// paths, and loads `prelude.sh`.
@@ -54,7 +54,7 @@ impl TranscriptRunner {
 
         prelude +=
             &format!("MASTER={:?}; . '{TRANSCRIPTS_DIR}/prelude.sh'\n", fleet.binaries().master);
-        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster, prelude })
+        Ok(Self { shell: Shell::of(&test_cluster)?, test_cluster, prelude })
     }
 
     /// Runs the shell commands in the transcript file `name` and compares their results with those
@@ -96,18 +96,18 @@ impl TranscriptRunner {
     /// `1.yaml`, `2.yaml` and `3.yaml` in the test directory.
     async fn restart(&mut self) -> anyhow::Result<()> {
         for number in 0..3 {
-            self.world.kill_master(number)?;
-            let dir = self.world.cluster.fleet.masters[number].config().with_extension("d");
+            self.test_cluster.kill_master(number)?;
+            let dir = self.test_cluster.cluster.fleet.masters[number].config().with_extension("d");
             fs::create_dir_all(&dir)?;
             fs::copy(
-                self.world.dir.path().join(format!("{}.yaml", number + 1)),
+                self.test_cluster.dir.path().join(format!("{}.yaml", number + 1)),
                 dir.join("sources.yaml"),
             )?;
         }
 
-        (0..3).try_for_each(|number| self.world.start_master(number))?;
+        (0..3).try_for_each(|number| self.test_cluster.start_master(number))?;
         for number in 0..3 {
-            self.world.cluster.wait_for_serving(number, RESTART_TIMEOUT).await?;
+            self.test_cluster.cluster.wait_for_serving(number, RESTART_TIMEOUT).await?;
         }
 
         Ok(())
@@ -129,8 +129,8 @@ async fn directories_and_remotes_are_followed_and_their_failures_change_nothing(
     runner.run_transcript("roots.txt").and(runner.run_transcript("remotes.txt"))?;
     runner.restart().await?;
     runner.run_transcript("reconfigured.txt")?;
-    let leader = runner.world.leader(0).await?;
-    runner.world.kill_master(leader)?;
+    let leader = runner.test_cluster.leader(0).await?;
+    runner.test_cluster.kill_master(leader)?;
     runner.run_transcript("interval.txt")
 }
 

@@ -88,7 +88,7 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
     // logged.
     proxied.wait_for_metric(&survivors, "saltern_sessions_without_fanout", 0).await?;
 
-    for master in &proxied.world.cluster.fleet.masters {
+    for master in &proxied.test_cluster.cluster.fleet.masters {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
         // A busy machine may let a handshake time out, which is rightly logged.
@@ -104,7 +104,7 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
 
 /// A test cluster that outside minions and the operator can reach only through HAProxy.
 struct ProxiedCluster {
-    world: RealCluster,
+    test_cluster: RealCluster,
     shell: Shell,
     _proxy: Process,
     /// The start of a `saltern` command line that connects through the proxy, with a token.
@@ -146,7 +146,7 @@ impl ProxiedCluster {
             "SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}",
             servers.join(",")
         );
-        let proxied = Self { world: test_cluster, shell, _proxy: proxy, saltern };
+        let proxied = Self { test_cluster, shell, _proxy: proxy, saltern };
 
         // Verify the set-up: the proxy works, and a direct TCP connection from a minion's network
         // namespace hangs. `timeout` then exits with 124.
@@ -170,7 +170,7 @@ impl ProxiedCluster {
     /// Starts the minions, accepts their keys, and waits for their standby sessions. `lines_of`
     /// returns the address settings for the outside minion with a given index.
     async fn add_minions(&mut self, lines_of: impl Fn(usize) -> String) -> anyhow::Result<()> {
-        let cluster = &mut self.world.cluster;
+        let cluster = &mut self.test_cluster.cluster;
         for number in 0..MINIONS {
             let inside = format!("master: {}\n", cluster.fleet.masters[0].address);
             let addresses = if number == INSIDE_MINION { inside } else { lines_of(number) };
@@ -197,22 +197,22 @@ impl ProxiedCluster {
     /// Moves every minion to the leader, kills it in the middle of a series of jobs, and checks
     /// that every job ran once and returned. Returns the indexes of the masters that still run.
     async fn kill_the_leader_during_a_burst(&mut self) -> anyhow::Result<Vec<usize>> {
-        let leader = self.world.leader(0).await?;
+        let leader = self.test_cluster.leader(0).await?;
         let survivors: Vec<usize> = (0..MASTERS).filter(|number| *number != leader).collect();
         self.shell.retry(&self.operator(&format!("minion move '*' --to master-{}", leader + 1)))?;
         self.wait_for_metric(&survivors, "saltern_sessions_standby", MINIONS).await?;
 
-        let mut burst = self.world.burst("burst", 1.0)?;
-        let mut client = self.world.cluster.client_of(&survivors);
+        let mut burst = self.test_cluster.burst("burst", 1.0)?;
+        let mut client = self.test_cluster.cluster.client_of(&survivors);
         for number in 0..JOBS {
             if number == JOBS / 2 {
-                self.world.kill_master(leader)?;
+                self.test_cluster.kill_master(leader)?;
             }
             burst.submit(&mut client).await?;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
 
-        let tally = self.world.settle(&burst, &survivors).await?;
+        let tally = self.test_cluster.settle(&burst, &survivors).await?;
         assert_exact(&tally, JOBS * MINIONS, "through the proxy");
         assert_eq!((burst.starts().len(), tally.interrupted), (JOBS * MINIONS, 0));
 
@@ -241,7 +241,7 @@ impl ProxiedCluster {
             "a minion is wrongly reported as cloned"
         );
 
-        let fleet = &self.world.cluster.fleet;
+        let fleet = &self.test_cluster.cluster.fleet;
         let minion = &fleet.minions[1];
         let copy = format!("{}.copy", minion.data().display());
         self.shell.run(&format!("cp -a {} {copy}", minion.data().display()))?;
@@ -270,7 +270,7 @@ impl ProxiedCluster {
         eventually(async || {
             let sum: f64 = masters
                 .iter()
-                .map(|master| self.world.metric(*master, name))
+                .map(|master| self.test_cluster.metric(*master, name))
                 .sum::<anyhow::Result<_>>()?;
             ensure!(
                 sum == expected as f64,
@@ -285,7 +285,7 @@ impl ProxiedCluster {
     /// Returns the last lines of every minion's log, for use in error messages.
     fn minion_logs(&self) -> String {
         let mut text = String::new();
-        for minion in &self.world.cluster.fleet.minions {
+        for minion in &self.test_cluster.cluster.fleet.minions {
             let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             text +=

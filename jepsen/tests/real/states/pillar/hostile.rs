@@ -18,8 +18,8 @@ use saltern_wire::target::{Target, TargetKind};
 ///
 /// Fails if a check does not hold.
 pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
-    let [victim, thief] =
-        [0, 1].map(|number| SocketMasters::new(&lab.world.cluster.fleet.minions[number].data()));
+    let [victim, thief] = [0, 1]
+        .map(|number| SocketMasters::new(&lab.test_cluster.cluster.fleet.minions[number].data()));
     let loot = fetch_pillar(&victim, PillarRequest::default())?;
     ensure!(
         loot.contains(SECOND_PASSWORD) && loot.contains("only-for-db"),
@@ -184,9 +184,9 @@ fn by_files(thief: &SocketMasters) -> Result<()> {
 /// gone, and with it the private pillar: labels belong to an accepted key, not to a minion id.
 /// `heir` is the local socket of the re-enrolled minion.
 fn by_enrolling_under_its_id(lab: &mut PillarLab, heir: &SocketMasters) -> Result<()> {
-    lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
+    lab.test_cluster.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     lab.run("salt-key -y -d minion-1")?;
-    lab.world.cluster.fleet.start_minion(0)?;
+    lab.test_cluster.cluster.fleet.start_minion(0)?;
     lab.retry("salt-key -y -a minion-1; salt minion-1 test.ping")?;
     let pillar = fetch_pillar(heir, PillarRequest::default())?;
     ensure!(

@@ -18,7 +18,7 @@ use std::ops::Deref;
 /// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
 /// `$LAB/pillar`.
 pub struct PillarLab {
-    pub world: RealCluster,
+    pub test_cluster: RealCluster,
     shell: Shell,
 }
 
@@ -28,7 +28,7 @@ impl PillarLab {
     /// Fails if the cluster does not come up.
     pub async fn up(options: RealClusterOptions) -> Result<Self> {
         let test_cluster = RealCluster::start_with(options).await?;
-        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster })
+        Ok(Self { shell: Shell::of(&test_cluster)?, test_cluster })
     }
 
     /// Writes `text` to `path` under the test directory, creating parent directories. Each `$LAB`
@@ -36,7 +36,7 @@ impl PillarLab {
     ///
     /// Fails on an I/O error.
     pub fn write(&self, path: &str, text: &str) -> Result<()> {
-        let lab = self.world.dir.path();
+        let lab = self.test_cluster.dir.path();
         fs::create_dir_all(lab.join(path).with_file_name(""))?;
         Ok(fs::write(lab.join(path), text.replace("$LAB", &lab.to_string_lossy()))?)
     }
@@ -58,14 +58,14 @@ impl PillarLab {
     fn curl(&self) -> String {
         format!(
             "curl -sSf --unix-socket {} http://master",
-            self.world.cluster.fleet.masters[0].socket().display()
+            self.test_cluster.cluster.fleet.masters[0].socket().display()
         )
     }
 
     /// Returns a shell script that creates the operator token `name` with the `permissions` flags,
     /// and runs `saltern <line>` with it. The script always exits with 0.
     fn as_operator(&self, name: &str, permissions: &str, line: &str) -> String {
-        let cluster = &self.world.cluster;
+        let cluster = &self.test_cluster.cluster;
         format!(
             "saltern token create {name} --role operator {permissions} > $LAB/token; chmod 600 $LAB/token
              saltern --server https://{}:{} --ca-fingerprint {} --token-file $LAB/token {line}; true",

@@ -215,7 +215,7 @@ fn read_everything(lab: &PillarLab) -> Result<()> {
 /// which would hide a leaked secret from `grep`.
 fn save_rows(lab: &PillarLab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
-    let dir = lab.world.dir.path();
+    let dir = lab.test_cluster.dir.path();
     let mut plain = Vec::new();
     for part in Reader::new().push(&fs::read(dir.join("archive"))?)? {
         if let ArchiveSection::Rows { rows, .. } = part {

@@ -137,7 +137,7 @@ fn request_pillar(lab: &PillarLab, job: Option<&str>, environment: Option<&str>)
         offset: 0,
     };
 
-    let socket = SocketMasters::new(&lab.world.cluster.fleet.minions[1].data());
+    let socket = SocketMasters::new(&lab.test_cluster.cluster.fleet.minions[1].data());
     Ok(match call_until_rendered(&socket, &Call::Pillar(request)) {
         Ok(CallResponse::Pillar(part)) => String::from_utf8_lossy(&part.bytes).into_owned(),
         other => format!("{other:?}"),

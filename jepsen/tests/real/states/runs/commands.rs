@@ -17,7 +17,7 @@ $LAB/out/dev:
 #[tokio::test(flavor = "multi_thread")]
 async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     let mut lab = StateLab::up(1, 1).await?;
-    let swarm = swarm::attach(&lab.world, 1, "file_cache_bytes_max: 100000\n").await?;
+    let swarm = swarm::attach(&lab.test_cluster, 1, "file_cache_bytes_max: 100000\n").await?;
     lab.shell.check_output("salt minion-1 state.apply web", 1, &["saltern files push"])?;
 
     a_run_names_revision_file_and_line(&lab)?;
@@ -32,7 +32,7 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     let call = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call";
     lab.shell.check_output(&format!("{call} state.apply web"), 0, &["Succeeded: 3\n"])?;
     lab.shell.check_output(&format!("{call} mine.get '*' test.echo"), 0, &["mined"])?;
-    lab.world.cluster.fleet.minions[0].process = None;
+    lab.test_cluster.cluster.fleet.minions[0].process = None;
     lab.shell.check_output(
         &format!("{call} state.apply web"),
         1,

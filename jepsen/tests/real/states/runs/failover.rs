@@ -50,8 +50,10 @@ async fn runs_and_transfers_continue_at_another_master() -> anyhow::Result<()> {
 async fn a_minion_fetches_elsewhere_if_its_master_lacks_the_revision(
     lab: &mut StateLab,
 ) -> anyhow::Result<()> {
-    lab.world.kill_master(2)?;
-    lab.world.cluster.fleet.masters[2].environment.insert("PATH".into(), "/nonexistent".into());
+    lab.test_cluster.kill_master(2)?;
+    lab.test_cluster.cluster.fleet.masters[2]
+        .environment
+        .insert("PATH".into(), "/nonexistent".into());
     start_and_wait(lab, 2).await?;
     lab.write("salt/news", "only two masters have this")?;
     lab.push()?;
@@ -72,9 +74,9 @@ pub async fn runs_keep_revision_and_pillar(
     in_swarm: usize,
     faults: &[MasterFault],
 ) -> anyhow::Result<()> {
-    let swarm = swarm::attach(&lab.world, in_swarm, "").await?;
+    let swarm = swarm::attach(&lab.test_cluster, in_swarm, "").await?;
     let lock_file = File::create(lab.path("gate"))?;
-    let real = lab.world.cluster.fleet.minions.len();
+    let real = lab.test_cluster.cluster.fleet.minions.len();
     lab.shell.run("mkdir $LAB/marks $LAB/out")?;
     push_version(lab, 0)?;
 
@@ -135,20 +137,20 @@ async fn apply_fault_and_heal(
     lock_file: &File,
     jid: &str,
 ) -> anyhow::Result<()> {
-    let victim = lab.world.master_of(0, "minion-1").await?;
+    let victim = lab.test_cluster.master_of(0, "minion-1").await?;
     let other = (victim + 1) % 3;
     if fault == MasterFault::Frozen {
         let process =
-            lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
+            lab.test_cluster.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         ensure!(process.freeze_and_wait(SETTLE_TIMEOUT).await, "it does not freeze");
         lock_file.unlock()?;
         lab.wait_for_job(other, jid).await?;
         process.thaw();
-        return Ok(lab.world.cluster.wait_for_voters(3).await?);
+        return Ok(lab.test_cluster.cluster.wait_for_voters(3).await?);
     }
 
     // All other faults begin by killing the master.
-    lab.world.kill_master(victim)?;
+    lab.test_cluster.kill_master(victim)?;
     if fault == MasterFault::Killed {
         lock_file.unlock()?;
         restart_first_agent(lab)?;
@@ -156,7 +158,7 @@ async fn apply_fault_and_heal(
     }
 
     if fault == MasterFault::Replaced {
-        let fleet = &lab.world.cluster.fleet;
+        let fleet = &lab.test_cluster.cluster.fleet;
         lab.shell.retry(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
         fs::remove_dir_all(fleet.masters[victim].data())?;
         fleet.join(victim, &lab.shell.retry("saltern cluster join-token")?)?;
@@ -165,15 +167,15 @@ async fn apply_fault_and_heal(
     start_and_wait(lab, victim).await?;
     if fault == MasterFault::Replaced {
         // The new master has to serve a revision that was no longer current when it joined.
-        lab.world.cluster.wait_for_voters(3).await?;
+        lab.test_cluster.cluster.wait_for_voters(3).await?;
         lab.shell.retry(&format!(
             "saltern minion move minion-1 --to {}",
-            lab.world.cluster.fleet.masters[victim].name
+            lab.test_cluster.cluster.fleet.masters[victim].name
         ))?;
     }
 
     for next in (0..3).filter(|next| fault == MasterFault::RollingRestart && *next != victim) {
-        lab.world.kill_master(next)?;
+        lab.test_cluster.kill_master(next)?;
         // Release the run now, so that minions fetch the remaining files from the master that has
         // just restarted and from the one that restarts next.
         lock_file.unlock()?;
@@ -181,7 +183,7 @@ async fn apply_fault_and_heal(
     }
 
     lock_file.unlock()?;
-    Ok(lab.world.cluster.wait_for_voters(3).await?)
+    Ok(lab.test_cluster.cluster.wait_for_voters(3).await?)
 }
 
 /// Checks that every minion ran each of the four states once, with the files and the pillar of
@@ -275,7 +277,7 @@ async fn interrupt_transfer(
     id: &str,
     bytes: u64,
 ) -> anyhow::Result<Option<(String, usize)>> {
-    let victim = lab.world.master_of(0, "minion-1").await?;
+    let victim = lab.test_cluster.master_of(0, "minion-1").await?;
     let complete_file = lab.path(&format!("minion-1/data/objects/{id}"));
     let bytes_received = || match complete_file.with_extension("part").metadata() {
         Ok(partial) => partial.len(),
@@ -294,9 +296,9 @@ async fn interrupt_transfer(
         .context("the transfer does not begin")?;
 
     // Freeze the master first, so that the count of bytes is accurate.
-    lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?.freeze();
+    lab.test_cluster.cluster.fleet.masters[victim].process.as_ref().context("it runs")?.freeze();
     let arrived = bytes_received();
-    lab.world.kill_master(victim)?;
+    lab.test_cluster.kill_master(victim)?;
     println!("the master died after {arrived} of {bytes} bytes");
     if arrived < bytes / 4 * 3 {
         return Ok(Some((jid, victim)));
@@ -310,12 +312,12 @@ async fn interrupt_transfer(
 
 /// Starts a stopped master and waits until it serves requests.
 async fn start_and_wait(lab: &mut StateLab, master: usize) -> anyhow::Result<()> {
-    lab.world.start_master(master)?;
-    Ok(lab.world.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await.map(drop)?)
+    lab.test_cluster.start_master(master)?;
+    Ok(lab.test_cluster.cluster.wait_for_serving(master, SETTLE_TIMEOUT).await.map(drop)?)
 }
 
 fn restart_first_agent(lab: &mut StateLab) -> anyhow::Result<()> {
-    let fleet = &mut lab.world.cluster.fleet;
+    let fleet = &mut lab.test_cluster.cluster.fleet;
     fleet.minions[0].process.take().context("it runs")?.kill();
     Ok(fleet.start_minion(0)?)
 }

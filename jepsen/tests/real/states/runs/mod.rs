@@ -14,7 +14,7 @@ use std::path::PathBuf;
 /// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
 /// `$LAB/pillar`.
 pub struct StateLab {
-    pub world: RealCluster,
+    pub test_cluster: RealCluster,
     shell: Shell,
 }
 
@@ -24,12 +24,12 @@ impl StateLab {
     /// Fails if the cluster does not come up.
     pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let test_cluster = RealCluster::start(masters, minions).await?;
-        Ok(Self { shell: Shell::of(&test_cluster)?, world: test_cluster })
+        Ok(Self { shell: Shell::of(&test_cluster)?, test_cluster })
     }
 
     /// Returns the absolute path of `path` under the test directory.
     fn path(&self, path: &str) -> PathBuf {
-        self.world.dir.path().join(path)
+        self.test_cluster.dir.path().join(path)
     }
 
     /// Writes `text` to `path` under the test directory, creating parent directories. Each `$LAB`
@@ -38,7 +38,7 @@ impl StateLab {
         fs::create_dir_all(self.path(path).with_file_name(""))?;
         Ok(fs::write(
             self.path(path),
-            text.replace("$LAB", &self.world.dir.path().to_string_lossy()),
+            text.replace("$LAB", &self.test_cluster.dir.path().to_string_lossy()),
         )?)
     }
 
@@ -50,9 +50,12 @@ impl StateLab {
     /// Waits until the job is done at the given master, and returns it. Fails if any minion has not
     /// returned.
     async fn wait_for_job(&self, master: usize, jid: &str) -> anyhow::Result<JobView> {
-        let view =
-            jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE_TIMEOUT)
-                .await?;
+        let view = jobs::wait(
+            &mut self.test_cluster.cluster.client(master),
+            jid.parse()?,
+            4 * SETTLE_TIMEOUT,
+        )
+        .await?;
         anyhow::ensure!(
             view.summary.state == JobState::Done && view.missing.is_empty(),
             "missing: {:?}",

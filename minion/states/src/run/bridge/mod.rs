@@ -40,7 +40,7 @@ pub(super) struct BridgeState {
 
 /// The handler for the callbacks that the Salt process makes during one request.
 struct SaltCallbacks<'a> {
-    sources: &'a RunContext,
+    run_context: &'a RunContext,
     files: Arc<dyn Tree>,
     custom_python: Ref<'a, CustomModules>,
 }
@@ -171,7 +171,7 @@ impl RunContext {
         request: &Request<'_>,
     ) -> Result<Value, FunctionError> {
         let callbacks = SaltCallbacks {
-            sources: self,
+            run_context: self,
             files: self.files(),
             custom_python: self.custom_python()?,
         };
@@ -197,7 +197,7 @@ impl Peer for SaltCallbacks<'_> {
     }
 
     fn log(&self, level: &str, message: &str) {
-        self.sources.templates.log(level, message);
+        self.run_context.templates.log(level, message);
     }
 
     fn custom_module_files(&self) -> &[(String, String)] {
@@ -206,14 +206,14 @@ impl Peer for SaltCallbacks<'_> {
 
     fn file(&self, environment: &str, path: &str, _: &Path) -> Result<Option<PathBuf>, String> {
         let local_path =
-            self.sources.file(environment, path).map_err(|failure| failure.to_string())?;
+            self.run_context.file(environment, path).map_err(|failure| failure.to_string())?;
         local_path.map(std::path::absolute).transpose().map_err(|error| error.to_string())
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
         let host = HOST
             .with_borrow(Weak::upgrade)
-            .filter(|_| self.sources.templates.is_built_in(&call.function));
+            .filter(|_| self.run_context.templates.is_built_in(&call.function));
         let host = host.ok_or_else(|| {
             format!("{} needs Salt's own daemons, or a minion with masters", call.function)
         })?;

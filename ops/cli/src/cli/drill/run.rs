@@ -159,11 +159,11 @@ async fn prepare(
         .map(|minion| minion.id.to_string())
         .collect();
 
-    facts.sacrifice = arguments
+    facts.revocable_minion = arguments
         .sacrifice
         .clone()
         .filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
-    if let (Some(name), None) = (&arguments.sacrifice, &facts.sacrifice) {
+    if let (Some(name), None) = (&arguments.sacrifice, &facts.revocable_minion) {
         return Err(CliError::Usage(format!(
             "--sacrifice {name}: no minion of this name is accepted"
         )));
@@ -306,7 +306,7 @@ async fn run_drill(
         plan: prepared.plan.clone(),
         floor: prepared.floor.clone(),
         canaries: prepared.canaries.clone(),
-        sacrifice,
+        revocable_minion: sacrifice,
         minions: prepared.status.minions_connected,
         first_value: wall_us,
         clock: Arc::clone(clock),

@@ -77,7 +77,7 @@ fn shell_lines(text: &str) -> Vec<&str> {
 
 /// A shell that runs runbook commands against the test cluster.
 struct RunbookShell<'a> {
-    world: &'a OperatorCluster,
+    cluster: &'a OperatorCluster,
     /// The directory that replaces the runbooks' backup directory and their offline storage for the
     /// root key.
     dir: PathBuf,
@@ -91,7 +91,7 @@ impl<'a> RunbookShell<'a> {
         let [_, root_key, _, passphrase] = env.cluster.fleet.root_key_arguments();
         std::fs::copy(root_key, dir.join("saltern.root"))?;
         std::fs::copy(passphrase, dir.join("passphrase"))?;
-        Ok(Self { world: env, dir, jid: jid.to_owned() })
+        Ok(Self { cluster: env, dir, jid: jid.to_owned() })
     }
 
     /// Rewrites a runbook command for the test cluster by replacing its example names, jid and
@@ -125,7 +125,7 @@ impl<'a> RunbookShell<'a> {
     /// Runs `command` with `sh` against the first master. `environment` holds the configuration for
     /// `saltern-master` and `saltern-minion`, which would otherwise read a file on the host.
     fn run(&self, command: &str, environment: &[(String, String)]) -> anyhow::Result<Output> {
-        let fleet = &self.world.cluster.fleet;
+        let fleet = &self.cluster.cluster.fleet;
         let programs = fleet.binaries().cli.parent().context("a directory")?.display().to_string();
         let path = format!(
             "{}:{programs}:{}",
