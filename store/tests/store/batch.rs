@@ -99,6 +99,9 @@ fn granted_slots(entry: &AppliedEntry) -> Vec<u32> {
 /// `granted_slots` returns the numbers of the minions that got a slot from an entry, and `[0; 0]`
 /// is the empty list. A minion is `Held` before it has a slot, and `Waiting` until it accepts the
 /// job. The last argument of `job_return` says whether the job succeeded.
+///
+/// The minions `a` to `j` have the numbers (ordinals) 1 to 10. `delete_key` and `report_grains`
+/// take the name, so `"f"` is minion 6 and `"g"` is minion 7.
 #[test]
 fn minions_get_slots_as_slots_become_free() {
     for storage in TestStorage::both() {
@@ -299,7 +302,10 @@ fn a_batch_must_be_signed_as_one() {
         JobCommand::Open { job: sign(&batched) },
     ];
     for command in commands {
-        assert!(matches!(replica.run(Command::Job(command)), Err(CommandError::Invalid(_))));
+        let Err(CommandError::Invalid(message)) = replica.run(Command::Job(command)) else {
+            panic!("the job was not rejected as invalid")
+        };
+        assert!(message.contains("must be marked as batched"), "{message}");
     }
 }
 
