@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `main`, `cli`, `config` | The command line and the configuration file |
 //! | `agent` | The event loop, which drives all modules below |
-//! | `trust`, `rules`, `ledger` | Which masters to trust and which jobs to run (no I/O) |
+//! | `trust`, `job_rules`, `ledger` | Which masters to trust and which jobs to run (no I/O) |
 //! | `attach`, `delivery` | Which master to attach to and which outcomes to send (no I/O) |
 //! | `dir`, `journal`, `outbox` | The files in the data directory |
 //! | `mine`, `grains` | The data that the minion publishes about itself |

@@ -58,8 +58,11 @@ struct TokenShare {
 }
 
 impl<'a> SpaceAllowance<'a> {
-    /// Measures how much `actor` may add to the repository of `tree`. `None` stands for the
-    /// configured sources.
+    /// Measures how much `actor` may add to the repository of `tree`.
+    ///
+    /// `actor` is `None` when the master itself imports files, from a git remote or from a
+    /// directory in `file_roots` or `pillar_roots`. Such imports, like an admin's pushes, may use
+    /// the repository's entire capacity.
     ///
     /// Fails if the repository cannot be measured.
     pub(crate) async fn of(

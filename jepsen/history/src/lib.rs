@@ -2,8 +2,8 @@
 //! on real processes and the simulation use the same format.
 //!
 //! ```text
-//!   {"p": process, "f": what, "k": about what, "v": argument, "v2": second argument, "r": observed,
-//!    "ok": true|false, "ver": revision, "t0": ns, "t1": ns or -1}
+//!   {"p": process, "f": what, "k": about what, "v": argument, "v2": second argument,
+//!    "r": observed, "ok": true|false, "ver": revision, "t0": ns, "t1": ns or -1}
 //! ```
 //!
 //! `t1 = -1` marks an operation whose outcome the client never learned. All times are measured from

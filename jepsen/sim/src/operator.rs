@@ -159,14 +159,7 @@ impl Operator {
                 Phase::Backoff { operation, until }
             }
             Phase::Backoff { operation, .. } => self.send_request(operation, now, masters),
-            Phase::AwaitingReply {
-                operation: mut operation,
-                requests,
-                master,
-                boot,
-                ticket,
-                since,
-            } => {
+            Phase::AwaitingReply { mut operation, requests, master, boot, ticket, since } => {
                 match requests.take_response(ticket) {
                     Some(response) => self.handle_response(operation, response, now),
                     // The master has restarted or is too slow, so the outcome is unknown.

@@ -180,9 +180,13 @@ fn to_adya_history(operations: &[&Operation]) -> History {
 
         // As in Jepsen, `Info` marks an unknown outcome and `Fail` a definite failure.
         let kind = match (is_end, operation.ok, operation.is_unknown()) {
+            // The operation starts.
             (false, ..) => OpType::Invoke,
+            // The operation ends in success.
             (true, true, _) => OpType::Ok,
+            // The operation ends with an unknown outcome.
             (true, false, true) => OpType::Info,
+            // The operation ends in a definite failure.
             (true, false, false) => OpType::Fail,
         };
 

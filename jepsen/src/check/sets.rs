@@ -258,9 +258,13 @@ pub fn loss_pattern(missing: &[usize], total: usize) -> &'static str {
     let includes_last = last + 1 == total;
     let is_contiguous = last - first + 1 == missing.len();
     match (includes_first, includes_last, is_contiguous) {
+        // One unbroken run, from the first element to the last.
         (true, true, true) => "everything is lost",
+        // One run that includes the first element but not the last.
         (true, _, true) => "a lost prefix",
+        // One run that includes the last element but not the first.
         (_, true, true) => "a lost end",
+        // One run that includes neither.
         (_, _, true) => "a lost middle",
         _ => "lost here and there",
     }

@@ -316,7 +316,7 @@ mod tests {
     }
 
     /// Checks the limits on connections per address and in total, and that dropping a connection's
-    /// permit frees its place. `NEAR` and `FAR` are two source addresses.
+    /// permit frees its place. `LOCAL_PEER` and `REMOTE_PEER` are two source addresses.
     #[test]
     fn permits_are_limited_and_released_on_drop() {
         let limiter = limiter(ConnectionLimits {
@@ -357,8 +357,8 @@ mod tests {
         );
     }
 
-    /// Checks that one address (`NEAR`) cannot lock out another (`FAR`) by filling all slots for
-    /// unauthenticated connections.
+    /// Checks that one address (`LOCAL_PEER`) cannot lock out another (`REMOTE_PEER`) by filling
+    /// all slots for unauthenticated connections.
     #[test]
     fn a_flood_from_one_source_is_evicted_for_other_sources() {
         let limiter = limiter(ConnectionLimits { unauthenticated_max: 4, ..limits() });

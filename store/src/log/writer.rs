@@ -451,8 +451,12 @@ enum LastEntry {
 }
 
 impl LastEntry {
-    /// Updates `log_summary` (the log's last entry, vote and positions) to reflect `op`. Updates
-    /// `self` to show whether the summary's last entry is still known.
+    /// Updates `log_summary` (the log's last entry, vote and positions) to reflect `op`.
+    ///
+    /// A truncation can make an earlier entry the last one, and `op` does not carry that entry's
+    /// checksum. This method then clears `log_summary.last` and sets `self` to `TruncatedTo`.
+    /// If `self` is still `TruncatedTo` after the batch is written, the caller must read that entry
+    /// from disk to complete the summary.
     fn track(&mut self, log_summary: &mut MarkRow, op: &LogOp) {
         match op {
             LogOp::Append(rows) => {

@@ -90,6 +90,9 @@ fn entries_come_in_order_and_without_a_gap() {
 
 /// Applies the same commands one by one and in a single call, and compares the digests of the
 /// tables.
+///
+/// The minions `a` and `b` get the numbers (ordinals) 1 and 2 as their keys are accepted. `"f"` is
+/// a mine function, and `"x"` and `"y"` are returned values.
 #[test]
 fn the_grouping_of_entries_does_not_change_the_result() {
     let one = TestStorage::memory();
@@ -209,6 +212,8 @@ fn time_rises_with_every_proposal_and_no_stamp_turns_it_back() {
 
 /// Checks that a command with a known request id gets its stored reply and is not executed again,
 /// until the id expires.
+///
+/// The minion `a` has the number (ordinal) 1, so `&[1]` targets it.
 #[test]
 fn a_repeated_request_gets_its_first_reply_for_a_day() {
     let mut replica = TestReplica::new(&TestStorage::memory());
@@ -245,6 +250,8 @@ fn a_repeated_request_gets_its_first_reply_for_a_day() {
 
 /// Sends a job return of four parts from minion 1. The verdict is `Part` while the return is
 /// incomplete, and `Committed` once it is stored.
+///
+/// The minions `a` and `b` have the numbers (ordinals) 1 and 2.
 #[test]
 fn a_long_return_is_put_together_from_its_parts_in_any_order() {
     for storage in TestStorage::both() {
@@ -333,7 +340,7 @@ fn incomplete_returns_are_handled_the_same_after_reopening() {
 }
 
 /// Checks that an unusable return still counts as the minion's answer, so that the job does not
-/// wait for it. Minions are given by their numbers (ordinals).
+/// wait for it. The minions `a` to `d` have the numbers (ordinals) 1 to 4.
 #[test]
 fn an_invalid_return_is_recorded_as_a_failure_with_the_reason() {
     let mut replica = TestReplica::new(&TestStorage::memory());
@@ -606,6 +613,9 @@ fn orphan_returns_are_limited_per_minion() {
     );
 }
 
+/// Checks the limits on pending keys, denied keys and open jobs. Only the minion `a` is accepted.
+/// It has the number (ordinal) 1, so `&[1]` targets it and `&[77]` targets no minion. The number
+/// given to `public_key` is not an ordinal: it selects a different key for the same name.
 #[test]
 fn commands_beyond_a_limit_are_refused() {
     let mut replica = TestReplica::new(&TestStorage::memory());

@@ -337,10 +337,13 @@ fn forecast_section(forecasts: &[(String, Forecast)]) -> Markup {
 
 fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
     let outage = match (forecast.after.quorum, forecast.write_gap_ms) {
+        // A quorum remains, but writes pause for a while.
         (true, Some((shortest_ms, longest_ms))) if longest_ms > 0 => {
             format!("back within {} to {}", human_millis(shortest_ms), human_millis(longest_ms))
         }
+        // A quorum remains, and no pause is forecast.
         (true, _) => "without a gap".to_owned(),
+        // The quorum is lost.
         (false, _) => "until masters are back".to_owned(),
     };
 

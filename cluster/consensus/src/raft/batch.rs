@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   write ──▶ control ─┐  one batch: control first, up to a bound in bytes       landed, in order
-//!   write ──▶ bulk ────┴─▶ batcher ───▶ openraft ──▶ log, peers ──▶ applied ──▶ each waiter its own answer
+//!   write ──▶ bulk ────┴─▶ batcher ───▶ openraft ──▶ log, peers ──▶ applied ──▶ each waiter
 //!                             ▲            │ applied, or on this master's disk for a moment
 //!                             └────────────┘ only then the next batch
 //! ```

@@ -316,8 +316,8 @@ impl Reader<'_> {
                         let now = self.shared.io.clock.monotonic();
                         yields_to_failover = can_wait && self.shared.failover_priority.is_on(now);
 
-                        // Charge the message to the session's rate limit (`share`), along with the
-                        // work that earlier calls have left unpaid. Pause if the limit is exceeded.
+                        // Charge the message to the session's rate limits, along with the work that
+                        // earlier calls have left unpaid. Pause if a limit is exceeded.
                         let cost = cost.saturating_add(take_cost_of_steps(&self.context.unpaid_steps));
                         let minion = &self.context.minion;
                         let wait = self.rate_limits.spend(cost, minion, &self.shared.rejections, now);

@@ -303,7 +303,8 @@ mod tests {
             let mut log: Vec<Arc<AppliedEntry>> = Vec::new();
             let mut applied = [0_usize; 3];
 
-            // The reader has seen the events in `seen` since its last gap, which ended at `from`.
+            // The reader has seen the events in `seen` since its last gap, which ended at
+            // `last_gap_end`.
             let mut reader_master = 0;
             let mut cursor = Cursor::after_entry(0);
             let mut seen = Vec::new();

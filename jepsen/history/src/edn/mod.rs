@@ -143,7 +143,8 @@ impl<'a> ProcessNumbers<'a> {
 }
 
 /// Builds the EDN map for one invocation or completion. `index` is the event's position in the EDN
-/// history, and `process` is its Jepsen process number.
+/// history, and `process` is its Jepsen process number. `event.operation.process` is different: it
+/// is the name of the client, and is written under the key `client`.
 fn event_to_map(
     index: usize,
     event: &EdnEvent<'_>,
@@ -155,13 +156,20 @@ fn event_to_map(
     // completion whose outcome is unknown.
     let is_nemesis = operation.process == "nemesis";
     let kind = match (is_nemesis, is_completion, operation.ok, operation.is_unknown()) {
+        // Any event of the nemesis, or a completion whose outcome is unknown.
         (true, ..) | (_, true, false, true) => ":info",
+        // A client's invocation.
         (_, false, ..) => ":invoke",
+        // The completion of an operation that succeeded.
         (_, true, true, _) => ":ok",
+        // The completion of an operation that is known to have failed.
         (_, true, false, false) => ":fail",
     };
 
+    // Jepsen identifies a client by its process number, and the nemesis by a keyword.
     let process = if is_nemesis { json!(":nemesis") } else { json!(process) };
+    // `operation` is the whole record, with its client, times and outcome. `op` is the JSON form of
+    // its action alone, in which `f` names the action and `k` is the key that it concerns.
     let mut op = serde_json::to_value(&operation.op)?;
     let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
     let (f, value) = function_and_value(&operation.op, &op, *is_completion);
@@ -186,6 +194,8 @@ fn event_to_map(
     // A completion also carries the whole operation (`deed`), so that `read` can restore it. `ver`
     // is its log index, `unheard` means that no response arrived, and `done` that it succeeded.
     if *is_completion {
+        // `line` is the operation's index in the JSON history, from which `read` restores the
+        // order. The invocation and the completion share a `line`, but each has its own `index`.
         map.insert("line".into(), json!(line));
         map.insert("ver".into(), json!(operation.revision));
         map.insert("begun".into(), json!(operation.begun_ns));

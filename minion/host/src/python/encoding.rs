@@ -120,7 +120,9 @@ impl Encoding {
                 bytes.push(u8::try_from(character).ok().filter(|byte| *byte <= last)?)
             }
             Self::Other(encoding) => match encoding.encode(utf8) {
+                // `encode` returns the bytes, the encoding that it used, and an error flag.
                 (encoded, _, false) => bytes.extend(encoded.iter()),
+                // The encoding has no bytes for this character.
                 (_, _, true) => return None,
             },
         }

@@ -148,9 +148,13 @@ fn restart_on_watch(host: &Host, args: &Args) -> CheckResult {
     let reload = args.flag("reload", false)?;
     let force = args.flag("force", false)?;
     let (action, past_participle) = match (is_running, reload, force) {
+        // The service is stopped, so `reload` and `force` do not matter.
         (false, ..) => (Action::Start, "started"),
+        // Running, with both `reload` and `force`.
         (true, true, true) => (Action::ForceReload, "forcefully reloaded"),
+        // Running, with `reload` alone.
         (true, true, false) => (Action::Reload, "reloaded"),
+        // Running, without `reload`. `force` alone has no effect.
         (true, false, _) => (Action::Restart, "restarted"),
     };
 

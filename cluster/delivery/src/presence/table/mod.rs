@@ -337,8 +337,8 @@ impl PresenceTable {
             }));
         }
 
-        // Add the new and changed sessions to those known at the peer (its `seats`), and then
-        // remove the ended ones.
+        // Add the new and changed sessions to this master's record of the sender's sessions, and
+        // then remove the ended ones.
         for session in update.attached {
             let minion = session.minion.clone();
             let before = self.master_of(&minion);
@@ -481,7 +481,7 @@ impl PresenceTable {
             progress: session.agent.progress.clone(),
         };
 
-        // `seats` holds the minion sessions of a master. Look at this master's own first.
+        // Prefer a session at this master to any session at a peer.
         if let Some(session) = self.sessions.get(minion) {
             return from_session(Presentness::Connected, self.own, session);
         }

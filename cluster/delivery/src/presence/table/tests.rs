@@ -80,8 +80,11 @@ fn assert_presence(
     assert_eq!((actual.presence, actual.master, actual.since), expected, "{name}");
 }
 
-/// Checks that master 2 learns which minions connect to and leave master 1. `seat(id, seconds)` is
-/// a session that began at that time, and `sync` delivers the updates of one master to the other.
+/// Checks that master 2 learns which minions connect to and leave master 1.
+///
+/// Letters name minions, and `one` and `two` are the tables of masters 1 and 2. `session_of(name,
+/// seconds)` is a session that began at that time, and `sync` delivers the updates of one master to
+/// the other.
 #[test]
 fn arrivals_and_departures_reach_the_other_master() {
     let [mut one, mut two] = tables();
@@ -159,7 +162,10 @@ fn restarted_master_replaces_its_earlier_sessions() {
 }
 
 /// Checks how master 2 reports the minions of master 1 after master 1 stops sending updates.
-/// `seat(id, seconds)` is a session that began at that time.
+///
+/// Letters name minions, and `one` and `two` are the tables of masters 1 and 2. `session_of(name,
+/// seconds)` is a session that began at that time, and `sync` delivers the updates of one master to
+/// the other. `moved` lists each minion with its old and new master.
 #[test]
 fn a_silent_masters_minions_are_unknown_then_gone_unless_they_turn_up_elsewhere() {
     let [mut one, mut two] = tables();

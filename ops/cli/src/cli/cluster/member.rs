@@ -259,8 +259,11 @@ impl Change {
         }
 
         match (&answer.waits_for, answer.complete, answer.plan.steps.is_empty()) {
+            // Complete, and the plan had no steps.
             (_, true, true) => "nothing to do: it is so already".into(),
+            // Complete, after the plan's steps were carried out.
             (_, true, false) => "done".into(),
+            // Not complete, and the answer names the step in progress.
             (Some(what), false, _) => format!("under way: {what}"),
             (None, false, _) => "under way".into(),
         }

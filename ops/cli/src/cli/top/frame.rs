@@ -223,7 +223,9 @@ fn master_line(member: &MemberStatus, name_width: usize, region_width: usize) ->
 
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
+        // Not quarantined, but unreachable.
         (None, false, _) => ("silent", BAD),
+        // A reachable master shows its role, and the leader stands out.
         (None, true, "leader") => ("leader", TEXT),
         (None, true, role) => (role, style::PLAIN),
     };
