@@ -351,10 +351,11 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     // New runs get the new value, also after a master is removed.
     let check_secrets_arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \
                   grep -x 'value-of-a value-of-b 1500000' $LAB/out";
-    lab.check_output(
-        "saltern cluster remove master-3 --yes",
-        0,
-        &["it could read these secrets; give them new values afterwards: a, b"],
+
+    // The removal is refused until the leader has heard from the restarted master again.
+    lab.retry(
+        "output=$(saltern cluster remove master-3 --yes 2>&1) && echo \"$output\" | \
+         grep 'it could read these secrets; give them new values afterwards: a, b'",
     )?;
     lab.run(check_secrets_arrive)?;
     lab.run("saltern snapshot save $LAB/archive")?;
