@@ -60,11 +60,12 @@ const TEST_DIRS: [&str; 10] = [
 ];
 
 /// The pieces of code that directly precede an error message's string literal.
-const MESSAGE_PREFIXES: [&str; 21] = [
+const MESSAGE_PREFIXES: &[&str] = &[
     ERROR_ATTRIBUTE,
     "CliError::Usage(",
     "let message =",
     "let cause =",
+    "let reason =",
     "screen.error(",
     "HttpError::new(",
     "CallError::Invalid(",
@@ -79,6 +80,10 @@ const MESSAGE_PREFIXES: [&str; 21] = [
     "MasterCliError::Core(",
     "MinionCliError::config(",
     "invalid(",
+    "usage_error(",
+    "command_error(",
+    "snapshot_error(",
+    "malformed(",
     "denied(",
     "refuse(",
     "contradiction(",
