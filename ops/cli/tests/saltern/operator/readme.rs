@@ -58,7 +58,7 @@ const EXPECTED_OUTPUT: [(&str, &[&str]); 9] = [
 /// Returns the `sh` code blocks of the quickstart guide, in order.
 fn stages() -> anyhow::Result<Vec<String>> {
     let text = std::fs::read_to_string(
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guide/quickstart.md"),
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/tutorials/quickstart.md"),
     )?;
     let pieces = text.split("\n```sh\n").skip(1);
     pieces

@@ -168,9 +168,9 @@ fn usage_error(words: &[String]) -> Option<String> {
 fn documents() -> Vec<PathBuf> {
     let mut documents = [
         "README.md",
-        "ops/docs/guide/quickstart.md",
+        "ops/docs/tutorials/quickstart.md",
         "ops/docs/reference/reference.md",
-        "ops/docs/guide/files.md",
+        "ops/docs/how-to/publish-files.md",
     ]
     .map(|page| root().join(page))
     .to_vec();
@@ -208,7 +208,7 @@ fn every_command_in_the_documents_is_known() {
 #[test]
 fn every_runbook_is_indexed_and_has_commands_symptoms_and_an_end() {
     let index =
-        std::fs::read_to_string(root().join("ops/docs/runbook/README.md")).expect("an index");
+        std::fs::read_to_string(root().join("ops/docs/runbook/index.md")).expect("an index");
     for document in documents()
         .iter()
         .filter(|document| document.parent().is_some_and(|dir| dir.ends_with("runbook")))
