@@ -1,0 +1,27 @@
+//! Compares a generated page with the committed file, and rewrites the file on request.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Returns the directory of the documentation site, `ops/docs`.
+pub fn docs_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs")
+}
+
+/// Asserts that the page at `path`, relative to `ops/docs`, contains exactly `expected`.
+///
+/// If `UPDATE_GOLDENFILES` is set, the page is written first.
+pub fn assert_up_to_date(path: &str, expected: &str) {
+    let file = docs_dir().join(path);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::create_dir_all(file.parent().expect("a directory")).expect("the directory is created");
+        fs::write(&file, expected).expect("the page is written");
+    }
+
+    let actual = fs::read_to_string(&file).unwrap_or_default();
+
+    assert!(
+        actual == expected,
+        "ops/docs/{path} is stale: run this test with UPDATE_GOLDENFILES=1"
+    );
+}
