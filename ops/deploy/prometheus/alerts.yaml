@@ -10,8 +10,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: no master reaches a majority, nothing can be written"
-          description: Jobs that were committed go on; new ones are refused with "no quorum". Bring masters back before anything else.
+          summary: "{{ $labels.job }}: the cluster has no quorum and cannot accept writes"
+          description: >-
+            No master can reach a majority of the voters. Running jobs continue, but new jobs and
+            other writes fail with "no quorum". Run `saltern cluster status` on a remaining master,
+            then restart or reconnect the masters that are unreachable.
           runbook: ops/docs/runbook/quorum-lost.md
 
       - alert: SalternNoFailureTolerance
@@ -20,8 +23,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: the loss of one more voting master stops writes"
-          description: Some voters do not answer. `saltern cluster status` names them.
+          summary: "{{ $labels.job }}: writes will stop if one more voting master fails"
+          description: >-
+            At least one voter is unreachable, and the cluster needs all of the remaining voters for
+            its quorum. Run `saltern cluster status` to see which masters are unreachable, and bring
+            them back. Do not restart any other voter until then.
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternStateDiverged
@@ -29,8 +35,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: masters hold different states and no majority tells which is right"
-          description: Change nothing, keep the data directories, and find out with `saltern-master check` which disk is to blame.
+          summary: "{{ $labels.job }}: the masters' copies of the cluster state differ"
+          description: >-
+            No copy has a majority, so the cluster cannot determine which one is correct. The cause
+            is corrupt data or a bug. Make no changes to the cluster and keep every data directory.
+            Use `saltern-master check` on each master to look for damaged data.
           runbook: ops/docs/runbook/restore.md
 
       - alert: SalternDiskFull
@@ -39,8 +48,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the disk is so full that work is refused (level {{ $value }})"
-          description: 1 refuses returns, 2 jobs, 3 all but revocations, 4 everything. Returns wait on the minions.
+          summary: "{{ $labels.instance }}: the disk is almost full and writes are being rejected (level {{ $value }})"
+          description: >-
+            Free space is below the reserve. Level 1 rejects job returns, level 2 also rejects new
+            jobs, level 3 accepts only key revocations, and level 4 rejects all writes. Minions keep
+            their returns and send them later. Free up space on the disk that holds the data
+            directory.
           runbook: ops/docs/runbook/disk-full.md
 
       - alert: SalternMasterDown
@@ -49,8 +62,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the master does not answer"
-          description: The others carry on, and its minions attach to them.
+          summary: "{{ $labels.instance }}: the master is down or unreachable"
+          description: >-
+            Prometheus cannot scrape this master. If the other masters still have a quorum, they
+            keep working and take over its minions. Run `systemctl status saltern-master` and
+            `journalctl -u saltern-master` on its host to find out whether and why it stopped.
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternMasterIsolated
@@ -59,8 +75,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: this master has lost contact to the majority"
-          description: It refuses writes, and what it shows is stale. Look at the network between it and the others.
+          summary: "{{ $labels.instance }}: the master has lost contact with the majority"
+          description: >-
+            The other masters still have a quorum, but this master rejects writes and its data may
+            be out of date. Check the network and firewalls between this master and the others.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternFrequentElections
@@ -69,8 +87,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} elections within a quarter of an hour"
-          description: Each one stops writes for a moment. Slow disks, busy processors and a timing too fast for the distances are what to look for.
+          summary: "{{ $labels.job }}: {{ $value }} leader elections in the last 15 minutes"
+          description: >-
+            Each election pauses writes briefly. Common causes are slow disks, overloaded CPUs, and
+            a timing profile that is too fast for the latency between the masters. Run `saltern
+            doctor`, then check the load on the masters.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternMasterLagging
@@ -79,8 +100,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} entries behind"
-          description: Its answers are old. Its disk, or the link to it, does not keep up with the writes.
+          summary: "{{ $labels.instance }}: the master is {{ $value }} log entries behind"
+          description: >-
+            This master is not keeping up with the cluster's writes, so reads from it return old
+            data. Check its disk latency and its network connection to the leader.
           runbook: ops/docs/runbook/master-died.md
 
       - alert: SalternHeartbeatsLate
@@ -89,8 +112,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: heartbeats take {{ $value | humanizeDuration }}, close to what they may"
-          description: Past the limit there is an election. Give the masters a slower profile, or what slows them less to do.
+          summary: "{{ $labels.instance }}: Raft heartbeats take up to {{ $value | humanizeDuration }}, over 80% of their timeout"
+          description: >-
+            If heartbeats keep timing out, the masters elect a new leader and writes pause briefly.
+            Check the CPU load on the masters and the network between them. If the latency is normal
+            for your network, choose a slower timing profile with `saltern config set profile`.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternProfileLatencyExceeded
@@ -99,8 +125,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: masters are farther from each other than the timing bears"
-          description: Set `saltern config set profile auto`, or a slower one.
+          summary: "{{ $labels.job }}: the latency between the masters is too high for the timing profile"
+          description: >-
+            The round-trip time between voters exceeds the limit of the current profile, which can
+            cause unnecessary leader elections. Check the round-trip times in `saltern cluster
+            status`. If they are normal for your network, run `saltern config set profile auto` or
+            choose a slower profile.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternDiskLow
@@ -109,8 +139,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are left on the disk"
-          description: Below the reserve, returns and then jobs are refused.
+          summary: "{{ $labels.instance }}: only {{ $value | humanize1024 }}B of disk space is free"
+          description: >-
+            Free space is less than twice the reserve. If it falls below the reserve, the master
+            rejects job returns and then new jobs. Free up space on the disk that holds the data
+            directory, or enlarge it.
           runbook: ops/docs/runbook/disk-full.md
 
       - alert: SalternMinionsOffline
@@ -119,8 +152,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: only {{ $value | humanizePercentage }} of the minions are connected"
-          description: "`saltern minion list --presence disconnected` names the others, and since when."
+          summary: "{{ $labels.job }}: only {{ $value | humanizePercentage }} of the accepted minions are connected"
+          description: >-
+            Minions cannot run jobs while they are disconnected. Run `saltern minion list --state
+            disconnected` to see which minions are affected, and check whether they share a network
+            or a region.
           runbook: ops/docs/runbook/region-lost.md
 
       - alert: SalternKeysPending
@@ -129,8 +165,12 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} keys wait for a decision"
-          description: Compare the fingerprints, then accept or reject them.
+          summary: "{{ $labels.job }}: minion keys are waiting to be accepted ({{ $value }} pending)"
+          description: >-
+            A minion cannot run jobs until its key is accepted. Find the pending keys with `saltern
+            key list`. Compare each fingerprint from `saltern key show` with the output of
+            `saltern-minion fingerprint` on the minion, then run `saltern key accept` or `saltern
+            key reject`.
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternFilesLag
@@ -139,8 +179,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} lacks {{ $value }} revisions of {{ $labels.tree }}"
-          description: "`saltern doctor` says why."
+          summary: "{{ $labels.instance }}: the master is missing revisions of the {{ $labels.tree }} tree ({{ $value }} missing)"
+          description: >-
+            This master has not been able to fetch these revisions from the other masters for 15
+            minutes. Run `saltern doctor` to see the cause.
           runbook: ops/docs/runbook/files-lag.md
 
       - alert: SalternBackupFailed
@@ -150,7 +192,10 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the last scheduled backup failed"
-          description: "`saltern cluster status` says why."
+          description: >-
+            Changes since the last successful backup are not backed up by this master. Run `saltern
+            cluster status` on this master to see the error, and check the free space and
+            permissions of the backup directory.
           runbook: ops/docs/runbook/restore.md
 
       - alert: SalternBackupOld
@@ -159,8 +204,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the newest backup is {{ $value | humanizeDuration }} old"
-          description: No master that makes backups has finished one for two days.
+          summary: "{{ $labels.job }}: the newest scheduled backup is {{ $value | humanizeDuration }} old"
+          description: >-
+            No master has completed a scheduled backup for more than two days. Run `saltern cluster
+            status` on each master that makes backups to see the error. To make a backup now, use
+            `saltern snapshot save`.
           runbook: ops/docs/runbook/restore.md
 
       - alert: SalternApiErrors
@@ -169,8 +217,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of the API's requests fail"
-          description: Failures of the masters, not refusals of what was asked.
+          summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of API requests fail with a server error"
+          description: >-
+            These requests ended with an HTTP 5xx status, so the problem is in the cluster and not
+            in the requests. Run `saltern cluster status` to check the quorum, then read the
+            masters' logs.
           runbook: ops/docs/runbook/quorum-lost.md
 
       - alert: SalternRejections
@@ -179,8 +230,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: refuses {{ $value | humanize }} requests a second ({{ $labels.reason }})"
-          description: A peer or client exceeds its share. `saltern event watch --tag 'salt/master/*'` names it.
+          summary: "{{ $labels.instance }}: the master is rejecting {{ $value | humanize }} requests per second ({{ $labels.reason }})"
+          description: >-
+            The master is overloaded, or a minion or API client keeps exceeding a limit or failing a
+            check. The `reason` label names the limit or check. To find the source, run `saltern
+            event watch --tag 'saltern/notice/*'` on this master, or search its log for the reason.
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternMinionCloned
@@ -189,8 +243,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Two machines worked under the key of one minion"
-          description: Its jobs wait until an operator decides. `saltern doctor` names the minion.
+          summary: "{{ $labels.job }}: two minion processes have used the same key"
+          description: >-
+            A machine was probably cloned together with its minion key, or the key was stolen. The
+            minion's jobs are on hold until you accept its key again or delete it. Run `saltern
+            doctor` to see which minion is affected.
           runbook: ops/docs/runbook/suspicious-minion.md
 
       - alert: SalternFanoutErrors
@@ -199,6 +256,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: frames for the minions cannot be sent"
-          description: Jobs still reach the minions by the sweep, later. The master's log says why.
+          summary: "{{ $labels.instance }}: the master cannot broadcast jobs to its minions"
+          description: >-
+            Sending on the broadcast (fan-out) socket is failing. Minions still receive their jobs,
+            but with a delay. Check this master's log for the error.
           runbook: ops/docs/runbook/master-died.md

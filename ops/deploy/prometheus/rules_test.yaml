@@ -52,16 +52,22 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: saltern }
             exp_annotations:
-              summary: "saltern: the loss of one more voting master stops writes"
-              description: Some voters do not answer. `saltern cluster status` names them.
+              summary: "saltern: writes will stop if one more voting master fails"
+              description: >-
+                At least one voter is unreachable, and the cluster needs all of the remaining voters
+                for its quorum. Run `saltern cluster status` to see which masters are unreachable,
+                and bring them back. Do not restart any other voter until then.
               runbook: ops/docs/runbook/master-died.md
       - eval_time: 5m
         alertname: SalternMasterDown
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: the master does not answer"
-              description: The others carry on, and its minions attach to them.
+              summary: "m1: the master is down or unreachable"
+              description: >-
+                Prometheus cannot scrape this master. If the other masters still have a quorum, they
+                keep working and take over its minions. Run `systemctl status saltern-master` and
+                `journalctl -u saltern-master` on its host to find out whether and why it stopped.
               runbook: ops/docs/runbook/master-died.md
 
   - name: one master alone has no tolerance, and none is expected
@@ -90,8 +96,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: saltern }
             exp_annotations:
-              summary: "saltern: no master reaches a majority, nothing can be written"
-              description: Jobs that were committed go on; new ones are refused with "no quorum". Bring masters back before anything else.
+              summary: "saltern: the cluster has no quorum and cannot accept writes"
+              description: >-
+                No master can reach a majority of the voters. Running jobs continue, but new jobs
+                and other writes fail with "no quorum". Run `saltern cluster status` on a remaining
+                master, then restart or reconnect the masters that are unreachable.
               runbook: ops/docs/runbook/quorum-lost.md
 
   - name: one region is cut off, the majority goes on
@@ -130,16 +139,21 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: this master has lost contact to the majority"
-              description: It refuses writes, and what it shows is stale. Look at the network between it and the others.
+              summary: "m1: the master has lost contact with the majority"
+              description: >-
+                The other masters still have a quorum, but this master rejects writes and its data
+                may be out of date. Check the network and firewalls between this master and the
+                others.
               runbook: ops/docs/runbook/region-lost.md
       - eval_time: 12m
         alertname: SalternMasterLagging
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: 48000 entries behind"
-              description: Its answers are old. Its disk, or the link to it, does not keep up with the writes.
+              summary: "m1: the master is 48000 log entries behind"
+              description: >-
+                This master is not keeping up with the cluster's writes, so reads from it return old
+                data. Check its disk latency and its network connection to the leader.
               runbook: ops/docs/runbook/master-died.md
 
   - name: a fleet that moves to other masters is no fleet that is away
@@ -165,8 +179,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: other }
             exp_annotations:
-              summary: "other: only 90% of the minions are connected"
-              description: "`saltern minion list --presence disconnected` names the others, and since when."
+              summary: "other: only 90% of the accepted minions are connected"
+              description: >-
+                Minions cannot run jobs while they are disconnected. Run `saltern minion list
+                --state disconnected` to see which minions are affected, and check whether they
+                share a network or a region.
               runbook: ops/docs/runbook/region-lost.md
 
   - name: disk, backup, states, elections, keys
@@ -196,8 +213,11 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "Two machines worked under the key of one minion"
-              description: Its jobs wait until an operator decides. `saltern doctor` names the minion.
+              summary: "saltern: two minion processes have used the same key"
+              description: >-
+                A machine was probably cloned together with its minion key, or the key was stolen.
+                The minion's jobs are on hold until you accept its key again or delete it. Run
+                `saltern doctor` to see which minion is affected.
               runbook: ops/docs/runbook/suspicious-minion.md
       - eval_time: 4m
         alertname: SalternDiskFull
@@ -206,24 +226,34 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: the disk is so full that work is refused (level 2)"
-              description: 1 refuses returns, 2 jobs, 3 all but revocations, 4 everything. Returns wait on the minions.
+              summary: "m1: the disk is almost full and writes are being rejected (level 2)"
+              description: >-
+                Free space is below the reserve. Level 1 rejects job returns, level 2 also rejects
+                new jobs, level 3 accepts only key revocations, and level 4 rejects all writes.
+                Minions keep their returns and send them later. Free up space on the disk that holds
+                the data directory.
               runbook: ops/docs/runbook/disk-full.md
       - eval_time: 15m
         alertname: SalternDiskLow
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: 1GiB are left on the disk"
-              description: Below the reserve, returns and then jobs are refused.
+              summary: "m1: only 1GiB of disk space is free"
+              description: >-
+                Free space is less than twice the reserve. If it falls below the reserve, the master
+                rejects job returns and then new jobs. Free up space on the disk that holds the data
+                directory, or enlarge it.
               runbook: ops/docs/runbook/disk-full.md
       - eval_time: 10m
         alertname: SalternStateDiverged
         exp_alerts:
           - exp_labels: { severity: critical, job: saltern }
             exp_annotations:
-              summary: "saltern: masters hold different states and no majority tells which is right"
-              description: Change nothing, keep the data directories, and find out with `saltern-master check` which disk is to blame.
+              summary: "saltern: the masters' copies of the cluster state differ"
+              description: >-
+                No copy has a majority, so the cluster cannot determine which one is correct. The
+                cause is corrupt data or a bug. Make no changes to the cluster and keep every data
+                directory. Use `saltern-master check` on each master to look for damaged data.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 20m
         alertname: SalternBackupFailed
@@ -231,7 +261,10 @@ tests:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
               summary: "m1: the last scheduled backup failed"
-              description: "`saltern cluster status` says why."
+              description: >-
+                Changes since the last successful backup are not backed up by this master. Run
+                `saltern cluster status` on this master to see the error, and check the free space
+                and permissions of the backup directory.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 10m
         alertname: SalternBackupOld
@@ -240,16 +273,22 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: the newest backup is 2d 0h 21m 40s old"
-              description: No master that makes backups has finished one for two days.
+              summary: "saltern: the newest scheduled backup is 2d 0h 21m 40s old"
+              description: >-
+                No master has completed a scheduled backup for more than two days. Run `saltern
+                cluster status` on each master that makes backups to see the error. To make a backup
+                now, use `saltern snapshot save`.
               runbook: ops/docs/runbook/restore.md
       - eval_time: 20m
         alertname: SalternFrequentElections
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: 15 elections within a quarter of an hour"
-              description: Each one stops writes for a moment. Slow disks, busy processors and a timing too fast for the distances are what to look for.
+              summary: "saltern: 15 leader elections in the last 15 minutes"
+              description: >-
+                Each election pauses writes briefly. Common causes are slow disks, overloaded CPUs,
+                and a timing profile that is too fast for the latency between the masters. Run
+                `saltern doctor`, then check the load on the masters.
               runbook: ops/docs/runbook/region-lost.md
       - eval_time: 30m
         alertname: SalternKeysPending
@@ -258,8 +297,12 @@ tests:
         exp_alerts:
           - exp_labels: { severity: info, job: saltern }
             exp_annotations:
-              summary: "saltern: 2 keys wait for a decision"
-              description: Compare the fingerprints, then accept or reject them.
+              summary: "saltern: minion keys are waiting to be accepted (2 pending)"
+              description: >-
+                A minion cannot run jobs until its key is accepted. Find the pending keys with
+                `saltern key list`. Compare each fingerprint from `saltern key show` with the output
+                of `saltern-minion fingerprint` on the minion, then run `saltern key accept` or
+                `saltern key reject`.
               runbook: ops/docs/runbook/suspicious-minion.md
 
   - name: a master that fails its requests
@@ -300,40 +343,57 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: 10% of the API's requests fail"
-              description: Failures of the masters, not refusals of what was asked.
+              summary: "saltern: 10% of API requests fail with a server error"
+              description: >-
+                These requests ended with an HTTP 5xx status, so the problem is in the cluster and
+                not in the requests. Run `saltern cluster status` to check the quorum, then read the
+                masters' logs.
               runbook: ops/docs/runbook/quorum-lost.md
       - eval_time: 20m
         alertname: SalternRejections
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1, reason: api_client }
             exp_annotations:
-              summary: "m1: refuses 20 requests a second (api_client)"
-              description: A peer or client exceeds its share. `saltern event watch --tag 'salt/master/*'` names it.
+              summary: "m1: the master is rejecting 20 requests per second (api_client)"
+              description: >-
+                The master is overloaded, or a minion or API client keeps exceeding a limit or
+                failing a check. The `reason` label names the limit or check. To find the source,
+                run `saltern event watch --tag 'saltern/notice/*'` on this master, or search its log
+                for the reason.
               runbook: ops/docs/runbook/suspicious-minion.md
       - eval_time: 15m
         alertname: SalternFanoutErrors
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: frames for the minions cannot be sent"
-              description: Jobs still reach the minions by the sweep, later. The master's log says why.
+              summary: "m1: the master cannot broadcast jobs to its minions"
+              description: >-
+                Sending on the broadcast (fan-out) socket is failing. Minions still receive their
+                jobs, but with a delay. Check this master's log for the error.
               runbook: ops/docs/runbook/master-died.md
       - eval_time: 15m
         alertname: SalternHeartbeatsLate
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1 }
             exp_annotations:
-              summary: "m1: heartbeats take 36ms, close to what they may"
-              description: Past the limit there is an election. Give the masters a slower profile, or what slows them less to do.
+              summary: "m1: Raft heartbeats take up to 36ms, over 80% of their timeout"
+              description: >-
+                If heartbeats keep timing out, the masters elect a new leader and writes pause
+                briefly. Check the CPU load on the masters and the network between them. If the
+                latency is normal for your network, choose a slower timing profile with `saltern
+                config set profile`.
               runbook: ops/docs/runbook/region-lost.md
       - eval_time: 15m
         alertname: SalternProfileLatencyExceeded
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern }
             exp_annotations:
-              summary: "saltern: masters are farther from each other than the timing bears"
-              description: Set `saltern config set profile auto`, or a slower one.
+              summary: "saltern: the latency between the masters is too high for the timing profile"
+              description: >-
+                The round-trip time between voters exceeds the limit of the current profile, which
+                can cause unnecessary leader elections. Check the round-trip times in `saltern
+                cluster status`. If they are normal for your network, run `saltern config set
+                profile auto` or choose a slower profile.
               runbook: ops/docs/runbook/region-lost.md
 
   - name: a master lags in files
@@ -349,6 +409,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: saltern, instance: m1, tree: files }
             exp_annotations:
-              summary: "m1 lacks 2 revisions of files"
-              description: "`saltern doctor` says why."
+              summary: "m1: the master is missing revisions of the files tree (2 missing)"
+              description: >-
+                This master has not been able to fetch these revisions from the other masters for 15
+                minutes. Run `saltern doctor` to see the cause.
               runbook: ops/docs/runbook/files-lag.md
