@@ -14,7 +14,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     let status = schedule.status(cluster);
     if let Some(age) = status.age_seconds {
-        let help = "Time since the newest scheduled backup finished";
+        let help = "The time since this master's newest scheduled backup finished, in seconds";
         registry.register_with_unit(
             "backup_age",
             help,
@@ -27,29 +27,29 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     register_counter(
         registry,
         "backups_created",
-        "Scheduled backups created since this master started",
+        "The number of scheduled backups that this master has created since it started",
         created,
     );
     register_counter(
         registry,
         "backups_failed",
-        "Scheduled backups that failed since this master started",
+        "The number of scheduled backups that have failed since this master started",
         failed,
     );
     let last_succeeded = u64::from(status.failure.is_none());
     register_gauge(
         registry,
         "backup_last_success",
-        "0 if the last scheduled backup failed, otherwise 1",
+        "Whether this master's last scheduled backup succeeded: 0 if it failed, otherwise 1",
         last_succeeded,
     );
 
-    let help = "Size of the newest scheduled backup";
+    let help = "The size of this master's newest scheduled backup, in bytes";
     registry.register_with_unit("backup_newest", help, Unit::Bytes, gauge(status.bytes));
     register_gauge(
         registry,
         "backups_kept",
-        "Scheduled backups in the backup directory",
+        "The number of scheduled backups in this master's backup directory",
         status.kept,
     );
 }

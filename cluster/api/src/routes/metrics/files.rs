@@ -29,19 +29,24 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         resets.get_or_create(&label).inc_by(stats.resets);
     }
 
-    registry.register("files_revisions", "Usable revisions across all environments", usable);
+    registry.register("files_revisions", "The number of revisions that jobs can use, across all \
+                                 environments. The label `tree` is `files` or `pillar`", usable);
     registry.register(
         "files_revisions_missing",
-        "Usable revisions that are missing on this master",
+        "The number of revisions that jobs can use but that are missing on this master. The label \
+         `tree` is `files` or `pillar`",
         missing,
     );
 
     registry.register_with_unit(
         "files_fetched",
-        "Size of the git packs fetched from other masters",
+        "The amount of git data that this master has fetched from other masters, in bytes. The \
+         label `tree` is `files` or `pillar`",
         Unit::Bytes,
         fetched,
     );
 
-    registry.register("files_resets", "Repositories discarded because they were corrupt", resets);
+    registry.register("files_resets", "The number of times that this master has discarded its git \
+                                 repository because it was corrupt. The label `tree` is `files` \
+                                 or `pillar`", resets);
 }

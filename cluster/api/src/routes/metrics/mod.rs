@@ -84,13 +84,15 @@ impl Metrics {
         let mut registry = Registry::with_prefix("saltern");
         registry.register(
             "api_requests",
-            "Completed API requests, by HTTP status class",
+            "The number of API requests that this master has completed. The label `class` is the \
+             class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`",
             self.requests.clone(),
         );
 
         registry.register_with_unit(
             "api_request_duration",
-            "Time taken to respond to an API request",
+            "The time that this master takes to respond to an API request, in seconds. For a \
+             stream, it is the time until the response headers are sent",
             Unit::Seconds,
             self.request_seconds.clone(),
         );
@@ -107,7 +109,8 @@ impl Metrics {
         register_counter(
             &mut registry,
             "pillar_renderings",
-            "Pillar renderings caused by cache misses",
+            "The number of times that this master has rendered a minion's pillar because it was \
+             not in the cache",
             api.pillar.renderings(),
         );
 
@@ -132,19 +135,22 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "quorum_contact",
-        "1 if this master has had contact with a quorum within its lease",
+        "Whether this master has recently had contact with a majority of the voters (1) or not \
+         (0)",
         contact,
     );
 
     register_gauge(
         registry,
         "quorum_fresh",
-        "1 if this master has contact with a quorum and has caught up since gaining it",
+        "Whether this master has contact with a majority of the voters and has caught up since it \
+         gained that contact (1) or not (0)",
         u64::from(quorum.fresh),
     );
 
     let stale = quorum.stale_ms.unwrap_or(0);
-    let help = "Time since the last contact with a quorum, or 0 while the contact is fresh";
+    let help = "The time since this master last had contact with a majority of the voters, in \
+                seconds. It is 0 while the master has contact";
     registry.register_with_unit(
         "quorum_stale",
         help,
@@ -157,21 +163,22 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "raft_leader",
-        "1 if this master is the Raft leader",
+        "Whether this master is the Raft leader (1) or not (0)",
         u64::from(leads),
     );
-    register_gauge(registry, "raft_term", "Current Raft term", quorum.term);
+    register_gauge(registry, "raft_term", "The current Raft term on this master. It increases with every \
+                                 leader election", quorum.term);
     register_gauge(
         registry,
         "raft_last_log_index",
-        "Index of the last entry in this master's Raft log",
+        "The log index of the last entry in this master's Raft log",
         status.last_log,
     );
 
     register_gauge(
         registry,
         "raft_applied_index",
-        "Index of the last log entry that this master has applied",
+        "The log index of the last entry that this master has applied to the cluster state",
         status.applied,
     );
 
@@ -180,7 +187,8 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "feature_level",
-        "Feature level that all voters are known to support",
+        "The cluster's feature level, which increases once every voter runs a version that \
+         supports the next level",
         u64::from(api.consensus.tables().level()),
     );
 
@@ -189,26 +197,26 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "state_checked_index",
-        "Log index of the latest state comparison between masters",
+        "The log index at which the masters last compared their copies of the cluster state",
         checked,
     );
 
-    let help = "Latest log index at which the masters' states differ without a majority for \
-                any of them, or 0 if there is none";
+    let help = "The latest log index at which the masters' copies of the cluster state differed \
+                and no copy had a majority. It is 0 if that has not happened";
     register_gauge(registry, "state_divergence_index", help, api.consensus.hash_split_index());
 
     // The membership.
     let voters = status.members.iter().filter(|member| member.voter).count();
-    register_gauge(registry, "raft_voters", "Number of voting masters", voters as u64);
+    register_gauge(registry, "raft_voters", "The number of voting masters in the cluster", voters as u64);
 
     register_gauge(
         registry,
         "raft_learners",
-        "Number of non-voting masters (Raft learners)",
+        "The number of non-voting masters (learners) in the cluster",
         (status.members.len() - voters) as u64,
     );
 
-    let help = "Number of additional voters that can fail before writes stop, as seen by \
+    let help = "The number of additional voters that can fail without stopping writes, as seen by \
                 this master";
     register_gauge(
         registry,
@@ -232,12 +240,14 @@ fn register_raft(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "peer_reachable",
-        "1 if the peer responds to this master's probes",
+        "Whether another master responds to this master's probes (1) or not (0). The label `peer` \
+         is the name of the other master",
         reachable,
     );
     registry.register_with_unit(
         "peer_round_trip",
-        "Round-trip time of the last probe to this peer",
+        "The round-trip time of the last probe to another master, in seconds. The label `peer` is \
+         the name of the other master",
         Unit::Seconds,
         round_trip,
     );
@@ -246,25 +256,26 @@ fn register_raft(registry: &mut Registry, api: &Api) {
 /// Registers the metrics of minions, keys, jobs and presence.
 fn register_fleet(registry: &mut Registry, api: &Api) {
     let counts = api.consensus.tables().counts();
-    register_gauge(registry, "minions_accepted", "Minions with an accepted key", counts.accepted);
+    register_gauge(registry, "minions_accepted", "The number of minions in the cluster whose key is accepted", counts.accepted);
 
     register_gauge(
         registry,
         "minions_cloned",
-        "Minions whose key was used by two agents",
+        "The number of minions whose key was used by two minion processes, for example after a \
+         machine was cloned",
         api.consensus.tables().count_cloned(),
     );
 
     register_gauge(
         registry,
         "keys_pending",
-        "Minion keys pending an operator's decision",
+        "The number of minion keys that are waiting to be accepted or rejected",
         counts.pending,
     );
     register_gauge(
         registry,
         "jobs_open",
-        "Jobs still waiting for a return from a minion",
+        "The number of jobs that are still waiting for at least one minion to return",
         counts.open_jobs,
     );
 
@@ -272,25 +283,25 @@ fn register_fleet(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "minions_connected",
-        "Minions connected to a responsive master",
+        "The number of minions in the cluster that are connected to a reachable master",
         connected,
     );
 
     let own_sessions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
-    register_gauge(registry, "sessions", "Accepted minions connected to this master", own_sessions);
+    register_gauge(registry, "sessions", "The number of accepted minions that are connected to this master", own_sessions);
 
     let coverage = api.presence.coverage();
     register_gauge(
         registry,
         "presence_masters_reporting",
-        "Masters currently reporting their minion sessions",
+        "The number of masters that are currently reporting which minions are connected to them",
         u64::from(coverage.responsive),
     );
 
     register_gauge(
         registry,
         "presence_masters",
-        "Masters expected to report their minion sessions",
+        "The number of masters that are expected to report which minions are connected to them",
         u64::from(coverage.all),
     );
 }
@@ -302,26 +313,27 @@ fn register_disk_space(registry: &mut Registry, api: &Api) {
     let bytes = Unit::Bytes;
     registry.register_with_unit(
         "disk_free",
-        "Free space on the disk of the data directory",
+        "The free space on the disk that holds the data directory, in bytes",
         bytes.clone(),
         gauge(disk.free_bytes),
     );
 
     registry.register_with_unit(
         "disk_reserve",
-        "Space to keep free on the disk of the data directory",
+        "The space that this master keeps in reserve on the disk that holds the data directory, \
+         in bytes. It starts to reject writes when less is free",
         bytes,
         gauge(disk.reserve_bytes),
     );
 
-    let help = "Disk pressure level: 0 normal, 1 returns rejected, 2 jobs rejected, 3 only \
-                key revocations accepted, 4 all writes rejected";
+    let help = "The level of disk pressure on this master: 0 is normal, 1 rejects job returns, 2 \
+                also rejects new jobs, 3 accepts only key revocations, and 4 rejects all writes";
     register_gauge(registry, "disk_level", help, disk.level() as u64);
 
     register_counter(
         registry,
         "disk_rejections",
-        "Proposals rejected because of low disk space",
+        "The number of writes that this master has rejected because of low disk space",
         space.refusals(),
     );
 }
@@ -331,13 +343,14 @@ fn register_disk_space(registry: &mut Registry, api: &Api) {
 fn register_process(registry: &mut Registry) {
     let version: Family<VersionLabel, Gauge> = Family::default();
     version.get_or_create(&VersionLabel { version: env!("CARGO_PKG_VERSION") }).set(1);
-    registry.register("build_info", "Always 1, with the build version as a label", version);
+    registry.register("build_info", "The version of this master, in the label `version`. The value is \
+                                 always 1", version);
 
     if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
         let gauge = gauge(memory.resident.saturating_mul(procfs::page_size()));
         registry.register_with_unit(
             "process_resident_memory",
-            "Resident memory size of the process",
+            "The resident memory of the master process, in bytes",
             Unit::Bytes,
             gauge,
         );
@@ -347,7 +360,7 @@ fn register_process(registry: &mut Registry) {
         register_gauge(
             registry,
             "process_open_descriptors",
-            "Number of open file descriptors",
+            "The number of file descriptors that the master process has open",
             descriptors.count() as u64,
         );
     }

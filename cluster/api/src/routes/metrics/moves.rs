@@ -16,12 +16,13 @@ struct MoveReasonLabel {
 /// Registers the metrics of minions that moved to this master, and of standby sessions, which
 /// minions of other masters keep open here for failover.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let help = "Standby sessions of minions whose primary session is on another master";
+    let help = "The number of standby sessions on this master. A minion that uses another master \
+                keeps such a session open so that it can fail over quickly";
     register_gauge(registry, "sessions_standby", help, api.sessions.roster().counts().standby);
 
     // The fan-out is the socket that publishes a job to all minions at once.
-    let help = "Minions that cannot reach this master's fan-out and receive all jobs over \
-                their sessions";
+    let help = "The number of minions that cannot reach this master's broadcast (fan-out) socket \
+                and therefore receive every job over their own session";
     register_gauge(
         registry,
         "sessions_without_fanout",
@@ -37,11 +38,15 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "minion_moves",
-        "Minions that moved to this master from another, by reason",
+        "The number of times that a minion has moved to this master from another one. The label \
+         `reason` is `lost` (the session was lost), `useless` (the old master had no quorum or \
+         accepted no requests), `drain` (the old master was drained), `failback` (the minion \
+         prefers this master) or `asked` (an operator requested the move)",
         arrivals,
     );
 
-    let help = "Time from a minion's request to move to this master until its admission";
+    let help = "The time from a minion's request to move to this master until the master admits \
+                it, in seconds";
     registry.register_with_unit(
         "minion_move",
         help,

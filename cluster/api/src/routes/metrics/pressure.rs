@@ -55,7 +55,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "rejections",
-        "Rejected work, including throttled sessions, by reason",
+        "The number of requests, messages and connections that this master has rejected or \
+         throttled. The label `reason` names the limit or check that applied, such as \
+         `inbox_full`, `no_quorum` or `api_client`",
         refused,
     );
 
@@ -69,7 +71,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "expired",
-        "Work dropped because its caller stopped waiting, by queue",
+        "The number of queued items that this master has dropped because the caller stopped \
+         waiting. The label `queue` is `inbox` (messages from minions), `lane` (writes to the \
+         Raft log), `mesh` (requests from other masters) or `api` (API requests)",
         expired,
     );
 
@@ -78,14 +82,15 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     register_counter(
         registry,
         "fanout_frames",
-        "Frames published on the fan-out socket",
+        "The number of messages that this master has broadcast to minions on its fan-out socket",
         published,
     );
 
     register_counter(
         registry,
         "fanout_frames_failed",
-        "Frames that could not be published on the fan-out socket",
+        "The number of messages that this master has failed to broadcast to minions on its \
+         fan-out socket",
         failed,
     );
 
@@ -94,7 +99,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "sessions_attached",
-        "Minion sessions on this master, whether or not the key is accepted",
+        "The number of minion sessions on this master, including standby sessions and those of \
+         minions whose key is not accepted",
         counts.attached,
     );
 
@@ -103,7 +109,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "sessions_unaccepted",
-        "Sessions of minions whose key is not accepted",
+        "The number of sessions on this master that belong to minions whose key is not accepted",
         unaccepted,
     );
 
@@ -114,15 +120,18 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let inbox_bytes = gauge(cast::saturating::<u64>(api.sessions.inbox().held_bytes()));
     registry.register_with_unit(
         "inbox_queued",
-        "Data received from minions and not yet written to the log",
+        "The amount of data that this master has received from minions and not yet written to the \
+         Raft log, in bytes",
         Unit::Bytes,
         inbox_bytes,
     );
 
     let (granted_bytes, waiting) = api.sessions.credit().usage();
-    let help = "Send credit granted to minions for outbox data not yet written to the log";
+    let help = "The amount of queued data, such as job returns, that this master has allowed \
+                minions to send and has not yet written to the Raft log, in bytes";
     registry.register_with_unit("credit_granted", help, Unit::Bytes, gauge(granted_bytes));
-    let help = "Minions waiting for credit to send their outbox data";
+    let help = "The number of minions that are waiting for this master's permission to send \
+                queued data, such as job returns";
     register_gauge(registry, "credit_waiting", help, cast::saturating::<u64>(waiting));
 
     // Proposals in flight, and the databases that they are written to. Control commands and bulk
@@ -135,7 +144,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "proposals_in_flight",
-        "Proposals in flight on this master as the leader, by lane",
+        "The number of writes that this master, as the leader, is currently committing. The label \
+         `lane` is `control` (such as operators' commands) or `bulk` (such as job returns)",
         proposals,
     );
     register_databases(registry, api);
@@ -149,7 +159,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
         registry.register(
             "zmtp_proxy_events",
-            "Events on minion connections in the ZMTP proxy, by event",
+            "The number of events on connections to this master's minion ports, which use \
+             ZeroMQ's protocol ZMTP. The label `event` names what happened, such as `accepted`, \
+             `refused_rate` or `timed_out`",
             events,
         );
     }
@@ -158,19 +170,21 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 /// Registers the metrics of the admission queue, which paces minions that want to open a session.
 fn register_attach_queue(registry: &mut Registry, api: &Api) {
     let queue = api.sessions.queue();
-    let help = "New minion sessions allowed per second, based on the handshake cost and the \
-                attach_per_second setting";
+    let help = "The number of new minion sessions that this master allows per second. It depends \
+                on the cost of a handshake and on the setting `attach_per_second`";
     register_gauge(registry, "attach_rate", help, queue.rate as u64);
 
-    let help = "Average time spent on cryptography per handshake";
+    let help = "The average time that this master spends on cryptography for one minion \
+                handshake, in seconds";
     registry.register_with_unit("handshake_cost", help, Unit::Seconds, seconds_gauge(queue.cost));
 
-    let help = "Period over which this master's minions would reconnect if it failed, \
-                limited by the reconnect_window_ms_max setting";
+    let help = "The period over which this master's minions would spread their reconnections if \
+                it failed, in seconds. The setting `reconnect_window_ms_max` limits it";
     let window = seconds_gauge(api.sessions.reconnect_window());
     registry.register_with_unit("reconnect_window", help, Unit::Seconds, window);
 
-    let help = "Connection slots granted to minions and not yet used";
+    let help = "The number of connection slots that this master has granted to waiting minions \
+                and that they have not used yet";
     register_gauge(registry, "attach_slots_waiting", help, cast::saturating::<u64>(queue.waiting));
 
     let slots: Family<EventLabel, Counter> = Family::default();
@@ -185,8 +199,10 @@ fn register_attach_queue(registry: &mut Registry, api: &Api) {
         slots.get_or_create(&EventLabel { event }).inc_by(value);
     }
 
-    let help = "Admission queue events: entered (admitted immediately), slot granted, taken \
-                or expired, and rejected (no slot)";
+    let help = "The number of events in the queue of minions that are connecting to this master. \
+                The label `event` is `entered` (admitted immediately), `granted` (given a slot \
+                for later), `taken` (slot used), `expired` (slot not used) or `rejected` (no slot \
+                available)";
     registry.register("attach_slots", help, slots);
 }
 
@@ -205,13 +221,18 @@ fn register_databases(registry: &mut Registry, api: &Api) {
         set(&compaction_pending, pressure.pending_compaction_bytes);
     }
 
-    let help = "1 if database writes are stalled, during which returns are rejected";
+    let help = "Whether a database has stalled its writes (1) or not (0). Job returns are \
+                rejected during a stall. The label `database` is `log` (the Raft log) or `state` \
+                (the cluster state)";
     registry.register("write_stopped", help, stopped);
-    let help = "Write rate limit of the database in bytes per second, or 0 if it is not \
-                throttled";
+    let help = "The rate to which a database has throttled its writes, in bytes per second, or 0 \
+                if it is not throttled. The label `database` is `log` (the Raft log) or `state` \
+                (the cluster state)";
     registry.register("write_throttle_bytes_per_second", help, slowed);
-    let help = "Size of the database's data that is not yet flushed from memory";
+    let help = "The amount of data that a database has not yet flushed from memory, in bytes. The \
+                label `database` is `log` (the Raft log) or `state` (the cluster state)";
     registry.register_with_unit("unflushed", help, Unit::Bytes, unflushed);
-    let help = "Size of the database's data that is waiting for compaction";
+    let help = "The amount of data in a database that is waiting for compaction, in bytes. The \
+                label `database` is `log` (the Raft log) or `state` (the cluster state)";
     registry.register_with_unit("compaction_pending", help, Unit::Bytes, compaction_pending);
 }

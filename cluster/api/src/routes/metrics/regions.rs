@@ -27,29 +27,31 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         p99.get_or_create(&label).set(Duration::from_micros(latency.p99_us).as_secs_f64());
     }
 
-    let help = "Median of recent round-trip times to this peer";
+    let help = "The median of the recent round-trip times to another master, in seconds. The \
+                label `peer` is the name of the other master";
     registry.register_with_unit("peer_round_trip_p50", help, Unit::Seconds, p50);
-    let help = "99th percentile of recent round-trip times to this peer";
+    let help = "The 99th percentile of the recent round-trip times to another master, in seconds. \
+                The label `peer` is the name of the other master";
     registry.register_with_unit("peer_round_trip_p99", help, Unit::Seconds, p99);
 
     let timing = tasks::status(&api.consensus, &master_list);
     let heartbeat = seconds_gauge(Duration::from_millis(api.consensus.timing().heartbeat_ms));
     registry.register_with_unit(
         "raft_heartbeat_interval",
-        "Raft heartbeat interval on this master",
+        "The interval between Raft heartbeats that this master uses, in seconds",
         Unit::Seconds,
         heartbeat,
     );
 
-    let help = "1 if the round-trip time between voters exceeds the limit of the cluster's \
-                timing profile";
+    let help = "Whether the round-trip time between voters exceeds the limit of the cluster's \
+                timing profile (1) or not (0)";
     register_gauge(
         registry,
         "profile_latency_exceeded",
         help,
         u64::from(timing.latency_warning.is_some()),
     );
-    let help = "Masters whose Raft timing differs from the cluster's profile";
+    let help = "The number of masters whose Raft timing differs from the cluster's timing profile";
     register_gauge(
         registry,
         "profile_mismatched_masters",

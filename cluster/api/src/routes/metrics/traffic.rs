@@ -9,8 +9,8 @@ use prometheus_client::registry::{Registry, Unit};
 pub(super) fn register(registry: &mut Registry, api: &Api) {
     let group = api.consensus.group();
     let metered = group.meters().read(api.consensus.clock().monotonic());
-    let help = "Longest round-trip time of an acknowledged heartbeat in the last minute, \
-                while this master is the leader";
+    let help = "The longest round-trip time of an acknowledged Raft heartbeat in the last minute, \
+                in seconds. It is measured only while this master is the leader";
     registry.register_with_unit(
         "heartbeat_max",
         help,
@@ -19,24 +19,29 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     );
 
     let limit = std::time::Duration::from_millis(group.config().heartbeat_ms) * 3 / 4;
-    let help = "Timeout for a heartbeat response: three quarters of the heartbeat interval";
+    let help = "The timeout for the response to a Raft heartbeat, in seconds. It is three \
+                quarters of the heartbeat interval";
     registry.register_with_unit("heartbeat_limit", help, Unit::Seconds, seconds_gauge(limit));
-    let help = "Heartbeats to a reachable master that timed out";
+    let help = "The number of Raft heartbeats from this master that timed out although the other \
+                master was reachable";
     register_counter(registry, "heartbeats_unanswered", help, metered.heartbeats_unanswered);
 
     // Snapshot transfers.
-    let help = "Snapshot bytes sent to other masters";
+    let help = "The amount of Raft snapshot data that this master has sent to other masters, in \
+                bytes";
     register_counter(registry, "snapshot_sent_bytes", help, metered.snapshot_sent_bytes);
-    let help = "Snapshot bytes received from other masters";
+    let help = "The amount of Raft snapshot data that this master has received from other \
+                masters, in bytes";
     register_counter(registry, "snapshot_received_bytes", help, metered.snapshot_received_bytes);
-    let help = "Bytes of incoming snapshots that were already present and not transferred again";
+    let help = "The amount of data in incoming Raft snapshots that this master already had and \
+                did not need to transfer, in bytes";
     register_counter(registry, "snapshot_reused_bytes", help, metered.snapshot_kept_bytes);
 
     // Sizes on disk.
     let bytes = || Unit::Bytes;
     registry.register_with_unit(
         "raft_log",
-        "Size of the entries in this master's Raft log",
+        "The size of the entries in this master's Raft log, in bytes",
         bytes(),
         gauge(group.log_bytes()),
     );
@@ -44,8 +49,9 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     let machine = group.machine();
     registry.register_with_unit(
         "snapshots",
-        "Size of the retained snapshots, counting files shared with the replicated \
-                state each time",
+        "The total size of the Raft snapshots that this master keeps, in bytes. Files that they \
+         share with the cluster state are counted each time, so the actual disk usage can be \
+         lower",
         bytes(),
         gauge(machine.snapshots().bytes()),
     );
@@ -54,7 +60,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     if let Ok(table_bytes) = machine.tables().disk_bytes() {
         registry.register_with_unit(
             "state",
-            "Size of the replicated state on disk",
+            "The size of the cluster state on this master's disk, in bytes",
             bytes(),
             gauge(table_bytes),
         );
@@ -64,7 +70,7 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "snapshot_index",
-        "Index of the last log entry in the newest snapshot",
+        "The log index of the last entry that this master's newest Raft snapshot includes",
         index,
     );
 }
