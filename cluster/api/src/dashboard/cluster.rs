@@ -107,9 +107,9 @@ fn problem_list(status: &ClusterStatus, pending_keys: u64) -> Markup {
 
     html! {
         @if errors.is_empty() && warnings.is_empty() {
-            p class="calm" { (badge(Tone::Good, "Nothing needs you.")) }
+            p class="calm" { (badge(Tone::Good, "No problems found.")) }
         } @else {
-            ul class="troubles" aria-label="To be looked at" {
+            ul class="troubles" aria-label="Problems" {
                 @for error in &errors { li class="bad" { (error) } }
                 @for warning in &warnings { li class="warn" { (warning) } }
             }
@@ -122,8 +122,9 @@ fn errors(status: &ClusterStatus) -> Vec<String> {
     let mut errors = Vec::new();
 
     if !status.quorum {
-        let no_quorum = "No quorum: nothing can be written. \
-                         Bring masters back, or see `saltern-master recover plan`.";
+        let no_quorum = "No quorum: the cluster cannot accept writes. Restart the masters that \
+                         are down. If they are lost permanently, see runbook/quorum-lost.md in \
+                         the documentation.";
         errors.push(no_quorum.to_owned());
     }
 
@@ -131,15 +132,20 @@ fn errors(status: &ClusterStatus) -> Vec<String> {
         let name = &member.name;
         if let Some(cause) = &member.quarantined {
             errors.push(format!(
-                "{name} is quarantined: {cause}. On its host: `saltern-master rejoin`."
+                "Master {name} is quarantined: {cause}. Run `saltern-master rejoin` on its host."
             ));
         } else if !member.reachable {
-            errors.push(format!("{name} does not answer."));
+            errors.push(format!(
+                "Master {name} is unreachable. Check its service and its network \
+                                 connection."
+            ));
         }
     }
 
     if status.quorum && has_lost_redundancy(status) {
-        errors.push("One more failure of a voting master stops writes.".to_owned());
+        errors.push(
+            "Failure tolerance is 0: writes stop if one more voting master fails.".to_owned(),
+        );
     }
 
     errors
@@ -161,14 +167,16 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
         if is_healthy && missing_revisions > 0 {
             let revisions = plural(missing_revisions, "revision");
             warnings.push(html! {
-                a href="/ui/files" { (member.name) " lacks " (revisions) " of files or pillar" } "."
+                a href="/ui/files" { (member.name) " is missing " (revisions) " of files or pillar" } "."
             });
         }
     }
 
     if let Some(reason) = status.timing.as_ref().and_then(|timing| timing.latency_warning.as_ref())
     {
-        warnings.push(html! { "The timing does not fit: " (reason) });
+        warnings.push(
+            html! { "The timing profile does not suit the latency between the masters: " (reason) },
+        );
     }
     if let Some(failure) = status.backup.as_ref().and_then(|backup| backup.failure.as_ref()) {
         warnings.push(html! { "The last scheduled backup failed: " (failure) });
@@ -180,7 +188,7 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
 
     if pending_keys > 0 {
         warnings.push(html! {
-            a href="/ui/keys" { (plural(pending_keys, "key")) " to be decided" } "."
+            a href="/ui/keys" { (plural(pending_keys, "key")) " waiting to be accepted or rejected" } "."
         });
     }
 
@@ -195,16 +203,16 @@ fn summary(status: &ClusterStatus) -> Markup {
     let is_at_risk = !status.quorum || has_lost_redundancy(status);
     let tolerance_tone = if is_at_risk { Tone::Bad } else { Tone::Good };
     let tolerance_text = match status.failure_tolerance {
-        0 => "no voter may die",
-        1 => "one more voter may die",
-        _ => "more voters may die",
+        0 => "(writes stop if any voter fails)",
+        1 => "more voter can fail without stopping writes",
+        _ => "more voters can fail without stopping writes",
     };
 
     html! {
         dl class="facts" {
             (fact("Quorum", html! {
                 (yes_or_no(status.quorum))
-                " " (reachable_voters) " of " (plural(voter_count, "voter"))
+                " " (reachable_voters) " of " (plural(voter_count, "voter")) " reachable"
             }))
             (fact("Failure tolerance", html! {
                 (badge(tolerance_tone, status.failure_tolerance)) " " (tolerance_text)
@@ -238,8 +246,8 @@ fn masters_table(status: &ClusterStatus) -> Markup {
     let columns = [
         "Master",
         "Role",
-        "Answers",
-        "Lag",
+        "Reachable",
+        "Lag (log entries)",
         "~Round trip",
         "Minions",
         "~Zone",
@@ -251,7 +259,7 @@ fn masters_table(status: &ClusterStatus) -> Markup {
         @for region in regions(status) {
             tr class="group" {
                 th scope="rowgroup" colspan=(columns.len()) {
-                    @if region.is_empty() { "no region" } @else { "Region " (region) }
+                    @if region.is_empty() { "No region" } @else { "Region " (region) }
                 }
             }
             @for member in &status.members {
@@ -321,15 +329,15 @@ fn forecast_section(forecasts: &[(String, Forecast)]) -> Markup {
     let columns = [
         "Lost region",
         "~Masters lost",
-        "Writes go on",
-        "Tolerance then",
-        "Leader then",
-        "Minions that move",
+        "Writes continue",
+        "Failure tolerance",
+        "Expected leader",
+        "Minions that reconnect",
     ];
 
     html! {
-        h2 { "If a region were lost" }
-        (table("Forecast from what the masters measure now", &columns, html! {
+        h2 { "Forecast: loss of a region" }
+        (table("Predicted state after the loss, based on current measurements", &columns, html! {
             @for (region, forecast) in forecasts { (forecast_row(region, forecast)) }
         }))
     }
@@ -339,12 +347,16 @@ fn forecast_row(region: &str, forecast: &Forecast) -> Markup {
     let outage = match (forecast.after.quorum, forecast.write_gap_ms) {
         // A quorum remains, but writes pause for a while.
         (true, Some((shortest_ms, longest_ms))) if longest_ms > 0 => {
-            format!("back within {} to {}", human_millis(shortest_ms), human_millis(longest_ms))
+            format!(
+                "(after a pause of {} to {})",
+                human_millis(shortest_ms),
+                human_millis(longest_ms)
+            )
         }
         // A quorum remains, and no pause is forecast.
-        (true, _) => "without a gap".to_owned(),
+        (true, _) => "(without a pause)".to_owned(),
         // The quorum is lost.
-        (false, _) => "until masters are back".to_owned(),
+        (false, _) => "(until enough masters are back)".to_owned(),
     };
 
     html! {
@@ -372,20 +384,20 @@ fn details_section(status: &ClusterStatus) -> Markup {
         });
 
     html! {
-        h2 { "Particulars" }
+        h2 { "Details" }
         dl class="facts small" {
-            (fact("Cluster", code(status.cluster)))
+            (fact("Cluster id", code(status.cluster)))
             (fact("CA fingerprint", html! { code class="print" { (status.ca_fingerprint) } }))
             (fact("Feature level", status.level.to_string()))
             (fact("Master list", html! { "generation " (generation) ", version " (version) }))
             @if let Some(timing) = &status.timing {
-                (fact("Timing", timing.timing.to_string()))
+                (fact("Timing profile", timing.timing.to_string()))
                 @if !timing.preferred_region.is_empty() {
                     (fact("Preferred region", timing.preferred_region.as_str()))
                 }
             }
             @if let Some(latest_backup) = latest_backup {
-                (fact("Newest backup of this master", latest_backup))
+                (fact("Latest backup on this master", latest_backup))
             }
         }
     }

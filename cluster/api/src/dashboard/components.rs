@@ -101,7 +101,7 @@ pub fn badge(tone: Tone, label: impl Display) -> Markup {
 pub fn coverage_warning(coverage: Option<Coverage>) -> Option<Markup> {
     let coverage = coverage.filter(|coverage| !coverage.is_complete())?;
     let masters = plural(coverage.masters_all, "master");
-    Some(badge(Tone::Warn, format!("by what {} of {masters} say", coverage.masters_heard)))
+    Some(badge(Tone::Warn, format!("incomplete: {} of {masters} reported", coverage.masters_heard)))
 }
 
 /// Renders a time to the second. The tooltip shows the full precision.

@@ -47,14 +47,14 @@ pub async fn list(
 
 /// Renders the list of the reports of fault-injection drills that this master has received.
 pub(super) fn list_body(reports: &[ReportSummary]) -> Markup {
-    let columns = ["Report", "Scenario", "Verdict", "Begun"];
+    let columns = ["Report", "Scenario", "Verdict", "Started"];
 
     html! {
-        p { "Drills are run from a terminal: " code { "saltern drill list" } "." }
+        p { "Drills are started from the command line. To list the scenarios, run " code { "saltern drill list" } "." }
         @if reports.is_empty() {
-            p class="empty" { "No report has been sent to this master yet." }
+            p class="empty" { "This master has no drill reports yet." }
         } @else {
-            (table("Reports that this master was sent, newest first", &columns, html! {
+            (table("Drill reports stored on this master, newest first", &columns, html! {
                 @for report in reports { (report_row(report)) }
             }))
         }

@@ -34,20 +34,20 @@ fn body() -> Markup {
     html! {
         noscript {
             p {
-                "Events come one by one, which takes scripts. On a terminal: "
+                "Live events require JavaScript. To watch events in a terminal, run "
                 code { "saltern event watch" }
             }
         }
         div class="row script-only" {
-            (labelled("tag", "Tags that hold", tag_filter))
+            (labelled("tag", "Tag contains", tag_filter))
             button id="pause" type="button" aria-pressed="false" { "Pause" }
         }
         div class="scroll script-only" role="region" aria-label="Events" tabindex="0" {
             table {
-                caption { "Newest first, the last 200" }
+                caption { "The last 200 events, newest first" }
                 thead {
                     tr {
-                        th scope="col" { "Time" }
+                        th scope="col" { "Time (UTC)" }
                         th scope="col" { "Tag" }
                         th scope="col" { "Data" }
                     }

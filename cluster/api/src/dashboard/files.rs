@@ -63,7 +63,8 @@ pub async fn show(
                 .find(|record| record.tree == parameters.tree && record.name == *name);
             let Some(environment) = environment else {
                 let message = format!(
-                    "there is no environment {title}: `saltern files environments` lists them"
+                    "environment {title} not found; run `saltern files environments` to list the \
+                     environments"
                 );
                 return Err(HttpError::new(ApiErrorCode::NotFound, message));
             };
@@ -87,7 +88,7 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
     if environments.is_empty() {
         return html! {
             p class="empty" {
-                "There are no files yet. Push a tree: " code { "saltern files push DIR" }
+                "No files have been published yet. To publish a state tree, run " code { "saltern files push DIR" }
             }
         };
     }
@@ -103,20 +104,21 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
         }
     };
 
-    let columns = ["Environment", "Revision", "Masters", "~Change", "~By", "~Since"];
+    let columns =
+        ["Environment", "Revision", "Masters", "~Description", "~Published by", "~Published"];
     table(&plural(environments.len(), "environment"), &columns, rows)
 }
 
 /// Renders the sources and the usable revisions of one environment.
 fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> Markup {
     let source_columns = ["Source", "Kind", "Commit", "~Watched by"];
-    let revision_columns = ["Revision", "Masters", "~Change", "~By", "~Since"];
+    let revision_columns = ["Revision", "Masters", "~Description", "~Published by", "~Published"];
 
     html! {
-        (table("Sources; the first that has a file wins", &source_columns, html! {
+        (table("Sources in order of priority: a file comes from the first source that has it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
         }))
-        (table("Usable revisions, the current one first", &revision_columns, html! {
+        (table("Revisions that jobs can use, starting with the current one", &revision_columns, html! {
             @for revision in environment.revisions() {
                 tr {
                     th scope="row" { (commit_id(revision.commit)) }
@@ -152,8 +154,8 @@ fn revision_cells(tree: TreeKind, revision: &FileRevision, replicas: &Replicas) 
     let replica_badge =
         |master: &MasterRecord| match replicas.survey.holds(master.id, tree, revision.commit) {
             Some(true) => badge(Tone::Good, &master.name),
-            Some(false) => badge(Tone::Warn, format!("{} lacks it", master.name)),
-            None => badge(Tone::Bad, format!("{} does not answer", master.name)),
+            Some(false) => badge(Tone::Warn, format!("missing on {}", master.name)),
+            None => badge(Tone::Bad, format!("{} is unreachable", master.name)),
         };
 
     html! {

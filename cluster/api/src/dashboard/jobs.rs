@@ -92,25 +92,25 @@ pub(super) fn list_body(
     });
 
     // A leading `~` hides the column on narrow screens.
-    let columns = ["Job", "Function", "Target", "~By", "Opened", "State", "Returned"];
+    let columns = ["Job", "Function", "Target", "~User", "Submitted", "State", "Returned"];
     let list = html! {
         @if page.jobs.is_empty() {
-            p class="empty" { "There is no such job." }
+            p class="empty" { "No jobs found." }
         } @else {
-            (table("Newest first", &columns, html! {
+            (table("Jobs, newest first", &columns, html! {
                 @for job in &page.jobs { (job_row(job, now)) }
             }))
         }
         @if let Some(older_jobs) = older_jobs {
-            p { a rel="next" href=(older_jobs) { "Older ones" } }
+            p { a rel="next" href=(older_jobs) { "Older jobs" } }
         }
     };
 
     html! {
         @if viewer.has_role(Role::Operator) {
-            p class="actions" { a class="button" href="/ui/run" { "Run something" } }
+            p class="actions" { a class="button" href="/ui/run" { "Run a job" } }
         }
-        ul class="choice" aria-label="Which jobs" {
+        ul class="choice" aria-label="Job filter" {
             li {
                 a href="/ui/jobs" aria-current=[(!only_open).then_some("true")] { "All" }
             }
@@ -161,7 +161,7 @@ fn job_badge(job: &JobSummary) -> Markup {
     match job.state {
         JobState::Open if is_paused => badge(Tone::Warn, "paused"),
         JobState::Open => badge(Tone::Busy, "open"),
-        JobState::Done if job.returned < job.targeted => badge(Tone::Warn, "done, some missing"),
+        JobState::Done if job.returned < job.targeted => badge(Tone::Warn, "done, returns missing"),
         JobState::Done => badge(Tone::Good, "done"),
     }
 }
@@ -269,12 +269,12 @@ pub(super) fn show_body(
                 @if failed == 0 { "0" } @else { (badge(Tone::Bad, failed)) }
             }))
             (fact("Target", code(target)))
-            (fact("By", html! { (job.user) ", through " (view.master) }))
-            (fact("Opened", timestamp_with_age(job.opened, now)))
+            (fact("Submitted by", html! { (job.user) " on master " (view.master) }))
+            (fact("Submitted", timestamp_with_age(job.opened, now)))
             @if let Some(batch) = &job.batch {
                 (fact("Batch", html! {
-                    (batch.slots) " at a time: " (batch.held) " held, "
-                    (batch.running) " running, " (batch.cooling_down) " cooling down"
+                    (batch.slots) " at a time: " (batch.held) " queued, "
+                    (batch.running) " running, " (batch.cooling_down) " in the pause between minions"
                 }))
             }
         }
@@ -312,7 +312,7 @@ fn action_links(job: &JobSummary) -> Markup {
                 }
                 " "
             }
-            (link(Action::Kill, "End it…"))
+            (link(Action::Kill, "Kill…"))
         }
     }
 }
@@ -341,17 +341,17 @@ fn missing_minions(view: &JobView) -> Markup {
     html! {
         h2 {
             @if view.summary.state == JobState::Open {
-                "Not answered yet"
+                "Not returned yet"
             } @else {
-                "Never answered"
+                "Did not return"
             }
         }
         @if let Some(warning) = coverage_warning(view.coverage) {
             p { (warning) }
         }
-        (table(&plural(count, "minion"), &["Minion", "State", "Why"], rows))
+        (table(&plural(count, "minion"), &["Minion", "State", "Reason"], rows))
         @if count > ROWS_MAX {
-            p { "And " (plural(count - ROWS_MAX, "minion")) " more." }
+            p { "And " (plural(count - ROWS_MAX, "more minion")) "." }
         }
     }
 }
@@ -371,7 +371,7 @@ fn missing_row(name: Markup, missing: &MissingMinion) -> Markup {
 fn returns(view: &JobView, after: &str) -> Markup {
     if view.returns.is_empty() {
         return html! {
-            h2 { "Returned" }
+            h2 { "Returns" }
             p class="empty" { "No minion has returned yet." }
         };
     }
@@ -386,18 +386,18 @@ fn returns(view: &JobView, after: &str) -> Markup {
 
     let jid = view.summary.jid;
     let total = plural(sorted.len(), "return");
-    let caption = format!("{} of {total}, what failed first", shown.len());
+    let caption = format!("{} of {total}, failures first", shown.len());
 
     // A leading `~` hides the column on narrow screens.
-    let columns = ["Minion", "State", "Value", "~Exit code", "~Took", "~Through"];
+    let columns = ["Minion", "State", "Value", "~Exit code", "~Duration", "~Master"];
     html! {
-        h2 { "Returned" }
+        h2 { "Returns" }
         (table(&caption, &columns, html! {
             @for (minion, result) in shown { (return_row(jid, minion, result)) }
         }))
         @if remaining.len() > ROWS_MAX {
             @let (last_shown, _) = shown[ROWS_MAX - 1];
-            p { a rel="next" href=(job_path(jid).query("after", last_shown)) { "The next ones" } }
+            p { a rel="next" href=(job_path(jid).query("after", last_shown)) { "Next page" } }
         }
     }
 }
@@ -410,7 +410,7 @@ fn return_row(jid: JobId, minion: &MinionId, result: &ReturnView) -> Markup {
             td {
                 (json::preview(&result.value))
                 @if json::is_truncated_in_preview(&result.value) {
-                    p { a href=(job_path(jid).segment(minion)) { (minion) ": all of it" } }
+                    p { a href=(job_path(jid).segment(minion)) { (minion) ": show the full return" } }
                 }
             }
             td class="wide" { (result.retcode) }
@@ -438,8 +438,10 @@ pub async fn show_result(
 
     let jid = view.summary.jid;
     if !view.minions.contains(&minion) {
-        let message =
-            format!("the job {} is not for {minion}: look at whom it is for", view.summary.jid);
+        let message = format!(
+            "job {} does not target minion {minion}; open the job to see its minions",
+            view.summary.jid
+        );
         return Err(HttpError::new(ApiErrorCode::NotFound, message));
     }
 
@@ -478,15 +480,15 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
             @if let Some(result) = result {
                 (fact("State", progress_badge(result.state)))
                 (fact("Exit code", result.retcode.to_string()))
-                (fact("Took", human_millis(result.duration_ms)))
-                (fact("Recorded through", result.master.as_str()))
+                (fact("Duration", human_millis(result.duration_ms)))
+                (fact("Received by master", result.master.as_str()))
             } @else if let Some(missing) = missing {
                 (fact("State", progress_badge(missing.state)))
-                (fact("Why", missing.reason.as_str()))
+                (fact("Reason", missing.reason.as_str()))
             }
         }
         @if let Some(result) = result {
-            h2 { "What it returned" }
+            h2 { "Return value" }
             (states::state_results(&result.value).unwrap_or_else(|| json::full(&result.value)))
         }
         (result_history(history))
@@ -496,9 +498,9 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
         p class="call" { code { (command_line(job)) } }
         (live_section("part", details))
         p class="actions" {
-            a class="button quiet" href=(job_path(job.jid)) { "The whole job" }
+            a class="button quiet" href=(job_path(job.jid)) { "View job" }
             " "
-            a class="button quiet" href=(minion_path(minion)) { "The minion" }
+            a class="button quiet" href=(minion_path(minion)) { "View minion" }
         }
     }
 }
@@ -517,8 +519,8 @@ fn result_history(history: &JobHistory) -> Markup {
     };
 
     html! {
-        h2 { "How it came" }
-        (table("Its part, step by step", &["When", "What"], rows))
+        h2 { "History" }
+        (table("Steps of the job on this minion", &["Time", "Step"], rows))
         @if let Some(remedy) = &history.remedy {
             p class="alert warn" { (remedy) }
         }
@@ -575,9 +577,9 @@ pub async fn confirm(
     let request_id = RequestId::from_bytes(draw(&*api.io.entropy));
 
     let title = match parameters.action {
-        Action::Kill => "End the job?",
-        Action::Pause => "Pause the job?",
-        Action::Resume => "Resume the job?",
+        Action::Kill => "Kill this job?",
+        Action::Pause => "Pause this job?",
+        Action::Resume => "Resume this job?",
     };
 
     let page = Page {
@@ -600,14 +602,20 @@ fn confirm_body(
 ) -> Markup {
     let (button_label, consequences) = match action {
         Action::Kill => (
-            "End it",
-            "No further minion gets it. Those that may be running it are asked to stop it; \
-             what it has done until then stays done.",
+            "Kill job",
+            "The job will not be sent to any more minions, and minions that may be running it \
+             will be requested to stop. Changes that it has already made are not undone.",
         ),
-        Action::Pause => {
-            ("Pause it", "No new turns begin until it is resumed. Minions that have it go on.")
-        }
-        Action::Resume => ("Resume it", "Turns come again, with the same batch size as before."),
+        Action::Pause => (
+            "Pause job",
+            "The job will not be sent to any more minions until you resume it. \
+                           Minions that already have the job continue to run it.",
+        ),
+        Action::Resume => (
+            "Resume job",
+            "The job will be sent to the remaining minions, with the same \
+                                 batch size as before.",
+        ),
     };
 
     let button_class = (action == Action::Kill).then_some("danger");
@@ -628,7 +636,7 @@ fn confirm_body(
             p class="actions" {
                 button id="do" class=[button_class] { (button_label) }
                 " "
-                a class="button quiet" href=(job_path(job.jid)) { "Leave it" }
+                a class="button quiet" href=(job_path(job.jid)) { "Cancel" }
             }
         }
     }
@@ -651,7 +659,8 @@ pub async fn change(
         "pause" => Freshness::split(job_control::pause(state, operator, job, request).await?).0,
         "resume" => Freshness::split(job_control::resume(state, operator, job, request).await?).0,
         other => {
-            let message = format!("{other:?} cannot be done to a job: kill, pause or resume");
+            let message =
+                format!("invalid job operation {other:?}; expected kill, pause or resume");
             return Err(HttpError::new(ApiErrorCode::Invalid, message));
         }
     };

@@ -43,10 +43,15 @@ const SEPARATOR: char = ':';
 /// The sections of the list of minion keys. Each has the state of its keys, its heading, and the
 /// text to show if it is empty.
 const SECTIONS: [(KeyState, &str, &str); 4] = [
-    (KeyState::Pending, "To be decided", "No key waits for a decision."),
-    (KeyState::Accepted, "Accepted", "No key is accepted."),
-    (KeyState::Denied, "Denied", "No second key came for an id that belongs to another one."),
-    (KeyState::Rejected, "Rejected", "No key is rejected."),
+    (KeyState::Pending, "Pending", "No pending keys."),
+    (KeyState::Accepted, "Accepted", "No accepted keys."),
+    (
+        KeyState::Denied,
+        "Denied",
+        "No denied keys. A key is denied if its minion id already has a \
+                                 different key.",
+    ),
+    (KeyState::Rejected, "Rejected", "No rejected keys."),
 ];
 
 /// The query parameters of the list of keys.
@@ -115,8 +120,8 @@ pub(super) fn list_body(
     Ok(html! {
         (success_notice(parameters))
         form class="row" method="get" role="search" action="/ui/keys" {
-            (glob_field("id", "Id", &parameters.id, "web-*"))
-            button { "Show" }
+            (glob_field("id", "Minion id", &parameters.id, "web-*"))
+            button { "Filter" }
         }
         (live_section("keys", sections))
     })
@@ -149,7 +154,7 @@ fn selection_form(state: KeyState, keys: &[&KeyView], now: LogicalTime) -> Marku
         form method="get" action="/ui/keys/decide" {
             (key_table(keys, Checkboxes::Show, now))
             p class="actions" {
-                "The chosen ones: "
+                "Selected keys: "
                 @for decision in decisions {
                     @let class = (decision != Decision::Accept).then_some("quiet");
                     button name="decision" value=(decision_name(decision)) class=[class] {
@@ -172,12 +177,15 @@ enum Checkboxes {
 /// Renders the first [`ROWS_MAX`] of `keys` as a table.
 fn key_table(keys: &[&KeyView], checkboxes: Checkboxes, now: LogicalTime) -> Markup {
     let caption = if keys.len() > ROWS_MAX {
-        format!("The first {ROWS_MAX} of {}; look for an id to see others", keys.len())
+        format!(
+            "The first {ROWS_MAX} of {} keys. Filter by minion id to see the others.",
+            keys.len()
+        )
     } else {
         plural(keys.len(), "key")
     };
     let columns: &[&str] = match checkboxes {
-        Checkboxes::Show => &["Choose", "Minion", "Fingerprint", "~First seen", "~Decided"],
+        Checkboxes::Show => &["Select", "Minion", "Fingerprint", "~First seen", "~Decided"],
         Checkboxes::Hide => &["Minion", "Fingerprint", "~First seen", "~Decided"],
     };
 
@@ -194,7 +202,7 @@ fn key_row(key: &KeyView, checkboxes: Checkboxes, now: LogicalTime) -> Markup {
                 @let checkbox_id = format!("key-{}-{}", key.minion, key.fingerprint);
                 td {
                     input type="checkbox" name="key" value=(form_value(key)) id=(checkbox_id)
-                        aria-label={ "Choose " (key.minion) };
+                        aria-label={ "Select " (key.minion) };
                 }
                 th scope="row" { label for=(checkbox_id) { (key.minion) } }
             } @else {
@@ -287,7 +295,7 @@ pub(super) fn confirm_body(
 
     html! {
         p { (consequences(decision)) }
-        (table("These keys", &["Minion", "Now", "Fingerprint"], rows))
+        (table("Selected keys", &["Minion", "Current state", "Fingerprint"], rows))
         // The "form key" is the session's CSRF token. The `key` fields are the minion keys.
         form method="post" action="/ui/keys/decide" {
             (form_key_field(viewer))
@@ -299,7 +307,7 @@ pub(super) fn confirm_body(
                     (decision_label(decision)) " " (plural(keys.len(), "key"))
                 }
                 " "
-                a class="button quiet" href="/ui/keys" { "Leave it" }
+                a class="button quiet" href="/ui/keys" { "Cancel" }
             }
         }
     }
@@ -308,24 +316,24 @@ pub(super) fn confirm_body(
 fn consequences(decision: Decision) -> &'static str {
     match decision {
         Decision::Accept => {
-            "Each of these machines will be trusted under its id, and gets every job that the id \
-             is targeted by. Compare the fingerprint with what `saltern-minion fingerprint` prints \
-             on the machine itself."
+            "Each of these machines will be trusted under its minion id and will receive every \
+             job that targets that id. Before you accept a key, compare its fingerprint with the \
+             output of `saltern-minion fingerprint` on the machine itself."
         }
         Decision::Reject => {
-            "Each of these keys is refused from now on, on every master; a minion that is \
-             connected with one loses its connection at once."
+            "Every master will refuse these keys from now on. A minion that is connected with one \
+             of them is disconnected immediately."
         }
         Decision::Delete => {
-            "Each of these keys is forgotten; a minion that is connected with one loses its \
-             connection at once. If it asks again, it waits for a decision like a new one."
+            "These keys will be deleted. A minion that is connected with one of them is \
+             disconnected immediately. If it connects again, its key is treated as a new key."
         }
     }
 }
 
 fn state_badge(state: KeyState) -> Markup {
     match state {
-        KeyState::Pending => badge(Tone::Busy, "to be decided"),
+        KeyState::Pending => badge(Tone::Busy, "pending"),
         KeyState::Accepted => badge(Tone::Good, "accepted"),
         KeyState::Denied => badge(Tone::Bad, "denied"),
         KeyState::Rejected => badge(Tone::Plain, "rejected"),
@@ -346,7 +354,11 @@ pub async fn decide(
     let request_id: RequestId = form.field("request").parse()?;
     let keys = form.fields("key").map(parse_form_value).collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() || keys.len() > ROWS_MAX {
-        let message = format!("{} keys are chosen: choose 1 to {ROWS_MAX}", keys.len());
+        let message = format!(
+            "invalid number of selected keys ({}); select between 1 and \
+                               {ROWS_MAX}",
+            keys.len()
+        );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
@@ -387,7 +399,10 @@ pub async fn decide(
 /// the separator is missing or the id is invalid.
 pub(super) fn parse_form_value(chosen: &str) -> Result<KeySelection, HttpError> {
     let Some((minion, fingerprint)) = chosen.split_once(SEPARATOR) else {
-        let message = format!("{chosen:?} names no key: go back and choose from the list again");
+        let message = format!(
+            "invalid key selection {chosen:?}; go back and select the keys from \
+                               the list again"
+        );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     };
     Ok(KeySelection::Key { minion: minion.parse()?, fingerprint: fingerprint.to_owned() })
@@ -401,7 +416,8 @@ pub(super) fn parse_decision(name: &str) -> Result<Decision, HttpError> {
         "reject" => Ok(Decision::Reject),
         "delete" => Ok(Decision::Delete),
         other => {
-            let message = format!("{other:?} is no decision about a key: accept, reject or delete");
+            let message =
+                format!("invalid key operation {other:?}; expected accept, reject or delete");
             Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
     }
@@ -437,21 +453,22 @@ pub(super) fn find_selected<'a, 'b>(
     let mut selected = Vec::new();
     for name in names.take(ROWS_MAX + 1) {
         let Some(key) = keys.iter().find(|key| form_value(key) == name) else {
-            let message = format!("the key {name:?} is gone: look at the list again");
+            let message =
+                format!("key {name:?} not found; reload the list of keys and select again");
             return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };
         selected.push(key);
     }
 
     if selected.is_empty() {
-        let message = "no key is chosen: go back and tick at least one";
+        let message = "no keys are selected; go back and select at least one";
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
 
     if selected.len() > ROWS_MAX {
         let message = format!(
-            "more than {ROWS_MAX} keys are chosen: decide about fewer at a time, \
-             or by `saltern key`"
+            "the selection exceeds the limit of {ROWS_MAX} keys; select fewer keys, or use \
+             `saltern key` on the command line"
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }

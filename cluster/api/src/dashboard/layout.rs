@@ -153,7 +153,7 @@ impl Page<'_> {
                 }
                 body data-stream=[self.stream.as_ref()] {
                     // This link lets keyboard users skip the navigation.
-                    a class="skip" href="#main" { "Skip to the content" }
+                    a class="skip" href="#main" { "Skip to content" }
                     header {
                         @if let Some(viewer) = viewer { (navigation_bar(viewer, self.tab)) }
                     }
@@ -178,7 +178,7 @@ impl Page<'_> {
             footer {
                 @if let Some(freshness) = &self.freshness {
                     p id="fresh" data-live="" {
-                        "As " b { (freshness.master) } " says, at revision " (freshness.revision)
+                        "Data from master " b { (freshness.master) } " at log index " (freshness.revision)
                         ", " (timestamp(freshness.as_of))
                     }
                 }
@@ -188,8 +188,8 @@ impl Page<'_> {
                 @if self.stream.is_some() {
                     noscript {
                         p {
-                            "Without scripts this page stays as it is: "
-                            "load it again to see what has changed."
+                            "This page does not update automatically without JavaScript. "
+                            "Reload it to see changes."
                         }
                     }
                     p id="live" role="status" {}
@@ -229,11 +229,11 @@ fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Markup {
     html! {
         div class="alert bad" role="alert" {
             p {
-                "This master has heard no majority of the masters for "
+                "This master has had no contact with a majority of the masters for "
                 (human_millis(stale_ms))
-                ". What you see may be old, and nothing can be changed here."
+                ". The data shown may be out of date, and you cannot make changes here."
             }
-            p { "Ask another one: " (master_links(others)) }
+            p { "Try another master: " (master_links(others)) }
         }
     }
 }
@@ -241,7 +241,7 @@ fn stale_warning(stale_ms: u64, others: &[OtherMaster]) -> Markup {
 /// Renders a comma-separated list of links to the start pages of `masters`.
 fn master_links(masters: &[OtherMaster]) -> Markup {
     html! {
-        @if masters.is_empty() { "there is none." }
+        @if masters.is_empty() { "none." }
         @for (index, master) in masters.iter().enumerate() {
             @if index > 0 { ", " }
             a href={ "https://" (master.address) "/ui/" } { (master.name) }
@@ -273,7 +273,7 @@ mod tests {
 
         let html = page.render(None, &others).into_string();
 
-        let warning = html.find("no majority of the masters for 65 s");
+        let warning = html.find("no contact with a majority of the masters for 65 s");
         let heading = html.find("<h1>Keys</h1>");
         assert!(warning.is_some() && warning < heading, "{html}");
         assert!(html.contains("<a href=\"https://10.0.0.2:4511/ui/\">m-2</a>"), "{html}");

@@ -61,7 +61,7 @@ pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Ma
     };
 
     html! {
-        p { "This is the master " b { (master) } "." }
+        p { "You are signing in to master " b { (master) } "." }
         @if let Some(problem) = problem {
             p class="alert bad" role="alert" id="wrong" { (problem) }
         }
@@ -71,8 +71,8 @@ pub(super) fn body(master: &str, destination: &str, problem: Option<&str>) -> Ma
             p class="actions" { button { "Sign in" } }
         }
         p class="hint" {
-            "A token of the API: one of `saltern token create`, "
-            "or the one in this master's api_token_file."
+            "Enter an API token from `saltern token create`, "
+            "or the token in this master's api_token_file."
         }
     }
 }
@@ -101,15 +101,15 @@ pub async fn sign_in(
     let session = Session::new(form.field("token").trim(), form_key, api.consensus.now());
 
     let Some(cookie) = session_cookie(&api, &session, is_tls) else {
-        let message = "this master has not caught up with its cluster yet: try again, \
-                       or sign in at another one";
+        let message = "cannot sign in: this master has not caught up with the cluster yet; try \
+                       again, or sign in on another master";
         return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
     };
 
     tracing::info!(
         operator = operator.name,
         role = %operator.role,
-        "an operator signed in at the page"
+        "user signed in to the web UI"
     );
 
     let mut response = redirect(&Path::from_checked(safe_destination(form.field("to"))));
@@ -144,9 +144,9 @@ pub async fn sign_out(
         None => redirect(&Path::new("/ui/login")),
         Some(cause) => {
             let message = format!(
-                "this browser is signed out, and the cluster could not note it ({cause}): a copy \
-                 of the session, if there is one, is good for up to 12 hours, or until its token \
-                 is revoked"
+                "you are signed out in this browser, but the cluster could not record the \
+                 sign-out ({cause}); a copy of the session cookie would stay valid for up to 12 \
+                 hours, unless you revoke the token with `saltern token revoke`"
             );
             HttpError::new(ApiErrorCode::NoQuorum, message).into_response()
         }

@@ -65,10 +65,11 @@ pub(super) fn body(parameters: &Parameters, entries: Option<&[MineEntry]>) -> Ma
         (search_form(parameters))
         @match entries {
             None => {
-                p { "The newest value that each minion published under a function's name." }
+                p { "Enter a mine function to see the latest value that each minion has published \
+                     for it." }
             },
             Some([]) => {
-                p class="empty" { "No such minion publishes it." }
+                p class="empty" { "No matching minion has published a value for this function." }
             },
             Some(entries) => { (results(entries)) },
         }
@@ -84,8 +85,8 @@ fn search_form(parameters: &Parameters) -> Markup {
     html! {
         form class="row" method="get" role="search" action="/ui/mine" {
             (labelled("function", "Function", function_input))
-            (glob_field("target", "Ids", &parameters.target, "*"))
-            button { "Show" }
+            (glob_field("target", "Minion id", &parameters.target, "*"))
+            button { "Search" }
         }
     }
 }
@@ -103,7 +104,7 @@ fn results(entries: &[MineEntry]) -> Markup {
             }
         }))
         @if omitted > 0 {
-            p { "And " (plural(omitted, "more value")) ": narrow the target to see them." }
+            p { "And " (plural(omitted, "more value")) ". Use a narrower minion id pattern to see them." }
         }
     }
 }

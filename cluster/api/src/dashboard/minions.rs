@@ -109,10 +109,10 @@ pub(super) fn list_body(
     let has_next_page = minions.len() > ROWS_MAX;
     minions.truncate(ROWS_MAX);
 
-    let caption = format!("{} of {matching_count} that were asked for", minions.len());
+    let caption = format!("Matching minions: {} of {matching_count} shown", minions.len());
 
     // A leading `~` hides the column on narrow screens.
-    let columns = ["Minion", "Presence", "Master", "Since", "~Round trip", "~Version", "~Last job"];
+    let columns = ["Minion", "Status", "Master", "Since", "~Round trip", "~Version", "~Last job"];
     let results = html! {
         p { (connection_summary(list)) }
         @if let Some(last) = minions.last() {
@@ -120,10 +120,10 @@ pub(super) fn list_body(
                 @for minion in &minions { (minion_row(minion, now)) }
             }))
             @if has_next_page {
-                p { a rel="next" href=(parameters.next_page(&last.id)) { "The next ones" } }
+                p { a rel="next" href=(parameters.next_page(&last.id)) { "Next page" } }
             }
         } @else {
-            p class="empty" { "No minion is like that." }
+            p class="empty" { "No minions match the filter." }
         }
     };
 
@@ -137,7 +137,7 @@ pub(super) fn list_body(
 fn connection_summary(list: &MinionList) -> Markup {
     let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected);
     let summary = format!(
-        "Connected: {} of {}, by what {} of {} say.",
+        "Connected: {} of {} ({} of {} reported).",
         connected.count(),
         plural(list.minions.len(), "minion"),
         list.masters_heard,
@@ -168,10 +168,10 @@ fn search_form(parameters: &Parameters, list: &MinionList) -> Markup {
 
     html! {
         form class="row" method="get" role="search" action="/ui/minions" {
-            (glob_field("id", "Id", &parameters.id, "web-*"))
-            (select_field("presence", "Presence", &presences, &parameters.presence))
+            (glob_field("id", "Minion id", &parameters.id, "web-*"))
+            (select_field("presence", "Status", &presences, &parameters.presence))
             (select_field("master", "Master", &masters, &parameters.master))
-            button { "Show" }
+            button { "Filter" }
         }
     }
 }
@@ -295,7 +295,7 @@ pub(super) fn show_body(
 
     let summary = html! {
         dl class="facts" {
-            (fact("Presence", html! {
+            (fact("Status", html! {
                 (status(minion)) " " (coverage_warning(minion.coverage).unwrap_or_default())
             }))
             (fact("Master", minion.master.as_deref().unwrap_or(NO_VALUE)))
@@ -305,7 +305,7 @@ pub(super) fn show_body(
             @if let Some(jid) = minion.last_job {
                 (fact("Last job", job_link(jid)))
             } @else {
-                (fact("Last job", "none that is remembered"))
+                (fact("Last job", "no recent job"))
             }
         }
     };
@@ -314,10 +314,10 @@ pub(super) fn show_body(
         (live_section("minion-now", summary))
         p class="actions" {
             @if viewer.has_role(Role::Operator) {
-                a class="button" href=(run_path) { "Run something on it" }
+                a class="button" href=(run_path) { "Run a job on this minion" }
             }
             " "
-            a class="button quiet" href=(key_path) { "Its key" }
+            a class="button quiet" href=(key_path) { "View key" }
         }
         (live_section("minion-past", history_section(history)))
 
@@ -325,12 +325,12 @@ pub(super) fn show_body(
         @if let Some(grains) = &minion.grains {
             (grains_table(grains))
         } @else {
-            p class="empty" { "It has told none yet." }
+            p class="empty" { "This minion has not reported its grains yet." }
         }
 
         h2 { "Mine" }
         @if mine.is_empty() {
-            p class="empty" { (minion.id) " publishes nothing." }
+            p class="empty" { (minion.id) " has not published any mine data." }
         } @else {
             (mine_table(mine))
         }
@@ -338,14 +338,14 @@ pub(super) fn show_body(
 }
 
 fn history_section(history: &[ConnectionChange]) -> Markup {
-    let caption = "As this master noticed it since it started, newest first";
+    let caption = "Changes seen by this master since it started, newest first";
 
     html! {
-        h2 { "Where it was" }
+        h2 { "Connection history" }
         @if history.is_empty() {
-            p class="empty" { "Nothing has changed since this master started." }
+            p class="empty" { "This minion's connection has not changed since this master started." }
         } @else {
-            (table(caption, &["When", "What"], html! {
+            (table(caption, &["Time", "Change"], html! {
                 @for change in history.iter().rev() { (history_row(change)) }
             }))
         }
@@ -358,8 +358,8 @@ fn history_row(change: &ConnectionChange) -> Markup {
             th scope="row" { (timestamp(change.at)) }
             td {
                 @match (&change.from, &change.to) {
-                    (None, Some(to)) => { (badge(Tone::Good, "came")) " to " (to) },
-                    (Some(from), None) => { (badge(Tone::Bad, "left")) " " (from) },
+                    (None, Some(to)) => { (badge(Tone::Good, "connected")) " to " (to) },
+                    (Some(from), None) => { (badge(Tone::Bad, "disconnected")) " from " (from) },
                     (Some(from), Some(to)) => {
                         (badge(Tone::Plain, "moved")) " from " (from) " to " (to)
                     },
@@ -379,7 +379,7 @@ fn grains_table(grains: &Map) -> Markup {
             }
         }
     };
-    table("What it says of its host", &["Grain", "Value"], rows)
+    table("Grains reported by the minion", &["Grain", "Value"], rows)
 }
 
 fn mine_table(mine: &[MineEntry]) -> Markup {
@@ -391,5 +391,5 @@ fn mine_table(mine: &[MineEntry]) -> Markup {
             }
         }
     };
-    table("What it publishes for others", &["Function", "Value"], rows)
+    table("Mine data published by the minion", &["Function", "Value"], rows)
 }

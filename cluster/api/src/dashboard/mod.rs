@@ -213,7 +213,7 @@ async fn replace_json_error(api: &Api, viewer: Option<&Viewer>, response: Respon
         Ok(body) => body.error,
         Err(_) => ApiError::new(
             ApiErrorCode::Internal,
-            "this master has failed, and cannot say how: see its log",
+            "internal error, and its details cannot be read; check this master's log",
         ),
     };
 
@@ -232,13 +232,13 @@ async fn replace_json_error(api: &Api, viewer: Option<&Viewer>, response: Respon
 
 fn error_title(code: ApiErrorCode) -> &'static str {
     match code {
-        ApiErrorCode::NotFound | ApiErrorCode::NoMatch => "There is no such thing",
-        ApiErrorCode::Denied | ApiErrorCode::Forbidden => "You may not do that",
-        ApiErrorCode::Unknown => "The outcome is not known",
+        ApiErrorCode::NotFound | ApiErrorCode::NoMatch => "Not found",
+        ApiErrorCode::Denied | ApiErrorCode::Forbidden => "Permission denied",
+        ApiErrorCode::Unknown => "Outcome unknown",
         ApiErrorCode::NoQuorum => "No quorum",
-        ApiErrorCode::Busy => "Too much at once",
-        ApiErrorCode::Invalid | ApiErrorCode::Conflict => "That cannot be done",
-        ApiErrorCode::Internal => "This master has failed",
+        ApiErrorCode::Busy => "Master busy",
+        ApiErrorCode::Invalid | ApiErrorCode::Conflict => "Request rejected",
+        ApiErrorCode::Internal => "Internal error",
     }
 }
 
@@ -246,8 +246,8 @@ fn error_title(code: ApiErrorCode) -> &'static str {
 fn error_body(error: &ApiError) -> Markup {
     let retry_hint = match error.code {
         ApiErrorCode::Unknown => Some(
-            "It may have been done. Loading this page again repeats the same request, which is \
-             done once.",
+            "The request may have taken effect. You can safely reload this page to retry it: it \
+             will not be carried out twice.",
         ),
         ApiErrorCode::NoQuorum | ApiErrorCode::Busy => Some("Nothing was changed."),
         ApiErrorCode::Invalid
@@ -264,7 +264,7 @@ fn error_body(error: &ApiError) -> Markup {
         @if let Some(retry_hint) = retry_hint {
             p { (retry_hint) }
         }
-        p class="actions" { a class="button quiet" href="/ui/" { "To the cluster" } }
+        p class="actions" { a class="button quiet" href="/ui/" { "Back to the cluster overview" } }
     }
 }
 

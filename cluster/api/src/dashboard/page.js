@@ -52,7 +52,8 @@
     if (!unreachableAlert.hidden) return;
 
     const since = formatTime(lastContact);
-    const text = "This master has not answered since " + since + ": what you see is from then. ";
+    const text =
+      "This master has not responded since " + since + ". The data shown may be out of date. ";
     unreachableAlert.replaceChildren(document.createTextNode(text));
 
     const otherMasters = document.getElementById("others");
@@ -220,7 +221,7 @@
     pauseButton.addEventListener("click", () => {
       isPaused = !isPaused;
       pauseButton.setAttribute("aria-pressed", String(isPaused));
-      pauseButton.textContent = isPaused ? "Go on" : "Pause";
+      pauseButton.textContent = isPaused ? "Resume" : "Pause";
       if (!isPaused) drawEvents();
     });
   }
@@ -231,14 +232,14 @@
 
   source.addEventListener("open", () => {
     setReachable(true);
-    setStatus(eventRows ? "Listening." : "This page updates itself.");
+    setStatus(eventRows ? "Waiting for events." : "This page updates automatically.");
     // Catch up on what happened before the stream was open.
     if (!eventRows) scheduleRefresh();
   });
 
   source.addEventListener("error", () => {
     if (source.readyState === EventSource.CLOSED) {
-      setStatus("This page no longer updates at once; it is asked for again now and then.");
+      setStatus("Live updates have stopped. Reload the page to restart them.");
     }
     if (!eventRows) scheduleRefresh();
   });

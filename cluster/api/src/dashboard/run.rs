@@ -27,8 +27,8 @@ const NAMED_MINIONS_MAX: usize = 50;
 
 /// The kinds of target that the form offers, each with its form value and its label.
 const TARGET_KINDS: [(&str, &str, TargetKind); 5] = [
-    ("glob", "Glob over ids: web-*", TargetKind::Glob),
-    ("list", "List of ids: web-1,web-2", TargetKind::List),
+    ("glob", "Minion id glob: web-*", TargetKind::Glob),
+    ("list", "Minion id list: web-1,web-2", TargetKind::List),
     ("grain", "Grain: os:Debian", TargetKind::Grain),
     ("regex", "Regular expression: web-[0-9]+", TargetKind::Regex),
     ("compound", "Compound: G@os:Debian and web-*", TargetKind::Compound),
@@ -98,7 +98,7 @@ pub async fn show(
     let (freshness, minions) = Freshness::split(response);
 
     let (title, body) = if is_filled_in {
-        ("Run this?", confirm_body(&viewer, &parameters, &minions, request_id))
+        ("Run this job?", confirm_body(&viewer, &parameters, &minions, request_id))
     } else {
         ("Run", form_body(&parameters))
     };
@@ -118,15 +118,18 @@ pub(super) fn parse_target_kind(kind_name: &str) -> Result<TargetKind, HttpError
     }
 
     let names = TARGET_KINDS.map(|(name, ..)| name);
-    let message = format!("{kind_name:?} is no kind of target: {}", names.join(", "));
+    let message =
+        format!("invalid target type {kind_name:?}; expected one of: {}", names.join(", "));
     Err(HttpError::new(ApiErrorCode::Invalid, message))
 }
 
 /// Renders the form, filled in with `parameters`.
 pub(super) fn form_body(parameters: &Parameters) -> Markup {
     let kinds = TARGET_KINDS.map(|(value, label, _)| (value, label));
-    let splits =
-        [("lines", "One on each line"), (NO_SPLIT, "All of the text is one, such as a script")];
+    let splits = [
+        ("lines", "One argument per line"),
+        (NO_SPLIT, "All text is one argument, such as a script"),
+    ];
 
     let arguments = html! {
         textarea name="arguments" id="arguments" rows="4" spellcheck="false"
@@ -139,16 +142,16 @@ pub(super) fn form_body(parameters: &Parameters) -> Markup {
 
     html! {
         form class="column" method="get" action="/ui/run" {
-            (select_field("kind", "Target by", &kinds, &parameters.kind))
+            (select_field("kind", "Target type", &kinds, &parameters.kind))
             (required_field("target", "Target", &parameters.target, "web-*"))
             (required_field("function", "Function", &parameters.function, "test.ping"))
             (labelled("arguments", "Arguments", arguments))
             p class="hint" id="arguments-hint" {
-                "Each one as on the command line, without the shell's quotes; "
-                "name=value passes one by name."
+                "Write each argument as on the command line, but without shell quotes. "
+                "Use name=value for a keyword argument."
             }
-            (select_field("split", "How many arguments", &splits, &parameters.split))
-            p class="actions" { button { "See whom it is for" } }
+            (select_field("split", "Argument format", &splits, &parameters.split))
+            p class="actions" { button { "Preview targets" } }
         }
     }
 }
@@ -176,7 +179,7 @@ pub(super) fn confirm_body(
         .query("function", &parameters.function)
         .query("arguments", &parameters.arguments)
         .query("split", &parameters.split);
-    let edit_link = html! { a class="button quiet" href=(edit_path) { "Change it" } };
+    let edit_link = html! { a class="button quiet" href=(edit_path) { "Edit" } };
 
     html! {
         p class="call" { code { (parameters.function) } }
@@ -189,7 +192,8 @@ pub(super) fn confirm_body(
             }
         }
         @if minions.is_empty() {
-            p class="alert warn" { "No minions match the target: nothing would be sent." }
+            p class="alert warn" { "No minions match the target, so the job cannot run. Edit the \
+                                 target and try again." }
             p class="actions" { (edit_link) }
         } @else {
             (minion_names(minions))
@@ -203,7 +207,7 @@ pub(super) fn confirm_body(
                 (hidden_field("split", &parameters.split))
                 (hidden_field("request", request_id))
                 p class="actions" {
-                    button id="do" { "Run it on " (plural(minions.len(), "minion")) }
+                    button id="do" { "Run on " (plural(minions.len(), "minion")) }
                     " "
                     (edit_link)
                 }
@@ -220,7 +224,7 @@ fn minion_names(minions: &[MinionId]) -> Markup {
     html! {
         p class="names" {
             (names.join(", "))
-            @if omitted > 0 { " and " (plural(omitted, "minion")) " more" }
+            @if omitted > 0 { " and " (plural(omitted, "more minion")) }
         }
     }
 }

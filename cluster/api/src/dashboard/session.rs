@@ -185,7 +185,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Viewer {
         let session = parts.extensions.get::<Session>();
         let operator = parts.extensions.get::<Operator>();
         let (Some(session), Some(operator)) = (session, operator) else {
-            let message = "you are not signed in: sign in at /ui/login";
+            let message = "you are not signed in; sign in at /ui/login";
             return Err(HttpError::new(ApiErrorCode::Denied, message));
         };
 
@@ -303,7 +303,8 @@ pub async fn read_sign_in_form(
 
     let Some(authorization) = bearer_header(form.field("token").trim()) else {
         return ask_again(
-            "The token is empty, or has invalid characters: paste it as it was given.",
+            "The token is empty or contains invalid characters. Paste the complete token and try \
+             again.",
         );
     };
 
@@ -313,7 +314,8 @@ pub async fn read_sign_in_form(
     let response = next.run(Request::from_parts(parts, Body::empty())).await;
     if response.status() == StatusCode::UNAUTHORIZED {
         return ask_again(
-            "This token is not good here: it is mistyped, has expired or was revoked.",
+            "The token is invalid, has expired or was revoked. Check it, or ask an admin for a \
+             new one.",
         );
     }
 
@@ -403,8 +405,8 @@ async fn read_checked_form(
 
     let key_matches = form.field(FORM_KEY).as_bytes().ct_eq(session.form_key.as_bytes());
     if !bool::from(key_matches) {
-        let message = "this form belongs to another session, nothing was done: \
-                       load the page again and repeat it";
+        let message = "the form belongs to another session, so nothing was changed; reload the \
+                       page and submit it again";
         return Err(HttpError::new(ApiErrorCode::Denied, message));
     }
     Ok(form)
@@ -425,9 +427,11 @@ fn check_origin(headers: &HeaderMap) -> Result<(), HttpError> {
         return Ok(());
     }
 
-    let from = origin.unwrap_or("nowhere that it says");
-    let message =
-        format!("the form was sent from {from:?}, nothing was done: open this master's own page");
+    let from = origin.unwrap_or("unknown");
+    let message = format!(
+        "the form was submitted from another origin ({from:?}), so nothing was changed; \
+                 open this master's web UI directly and submit it there"
+    );
     Err(HttpError::new(ApiErrorCode::Denied, message))
 }
 
@@ -439,14 +443,15 @@ async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
 
     let Ok(read) = tokio::time::timeout(FORM_TIMEOUT, to_bytes(body, FORM_BYTES_MAX)).await else {
         return Err(invalid(format!(
-            "the form did not come to its end within {} s: send it again",
+            "timed out after {} s while receiving the form; submit it again",
             FORM_TIMEOUT.as_secs()
         )));
     };
 
     let Ok(bytes) = read else {
         return Err(invalid(format!(
-            "the form is longer than {FORM_BYTES_MAX} bytes, or was cut short: send less"
+            "the form is incomplete or exceeds the limit of {FORM_BYTES_MAX} bytes; submit it \
+             again with less data"
         )));
     };
 
@@ -456,13 +461,17 @@ async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
         .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
         .body(Body::from(bytes))
         .map_err(|error| invalid(error.to_string()))?;
-    let axum::Form(fields) = axum::Form::<Vec<(String, String)>>::from_request(request, &())
-        .await
-        .map_err(|error| invalid(format!("the form cannot be read: {error}")))?;
+    let axum::Form(fields) =
+        axum::Form::<Vec<(String, String)>>::from_request(request, &()).await.map_err(|error| {
+            invalid(format!(
+                "invalid form data: {error}; reload the page and submit the form \
+                                 again"
+            ))
+        })?;
 
     if fields.len() > FIELDS_MAX {
         return Err(invalid(format!(
-            "the form has {} fields, at most {FIELDS_MAX} are read",
+            "the form has {} fields, which exceeds the limit of {FIELDS_MAX}; select fewer items",
             fields.len()
         )));
     }
@@ -561,7 +570,7 @@ mod tests {
 
         let HttpError(error) = result.expect("the form's own timeout").expect_err("half of a form");
         assert!(
-            error.message.contains("the form did not come to its end within 15 s"),
+            error.message.contains("timed out after 15 s while receiving the form"),
             "{error:?}"
         );
     }
@@ -572,7 +581,10 @@ mod tests {
 
         let HttpError(error) = read_form(oversized).await.expect_err("too long");
 
-        assert!(error.message.contains("the form is longer than "), "{error:?}");
+        assert!(
+            error.message.contains("the form is incomplete or exceeds the limit of "),
+            "{error:?}"
+        );
     }
 
     #[test]

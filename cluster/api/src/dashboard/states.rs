@@ -71,7 +71,7 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
         dl class="facts small" {
             (fact("Revisions", code(job.format_revisions())))
             @if let Some(plan) = plan {
-                (fact("To do exactly this", html! { code { "saltern apply " (plan) } }))
+                (fact("To apply this plan", html! { code { "saltern apply " (plan) } }))
             }
         }
 
@@ -87,11 +87,11 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
         }))
 
         @if !job.unchanged.is_empty() {
-            h2 { "Nothing to change" }
+            h2 { "No changes needed" }
             (minion_links(job.jid, &job.unchanged))
         }
         @if !job.commands.is_empty() {
-            h2 { "Commands that the tree ran to find out" }
+            h2 { "Commands run during the dry run" }
             (render_first(ENTRIES_MAX, job.commands.keys(), |command| html! {
                 pre { (truncate(command, LINE_CHARS_MAX)) }
             }))
@@ -121,14 +121,15 @@ fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
 
     html! {
         p {
-            "What has changed on hosts since it was applied, by the newest plan of each. "
-            "Look again with " code { "saltern drift '*'" } "."
+            "Drift is a change made on a host after its states were applied. This page shows the \
+             latest check of each minion. "
+            "To check again, run " code { "saltern drift '*'" } "."
         }
         dl class="facts" {
-            (fact("Looked at", count_minions(checks)))
+            (fact("Checked", count_minions(checks)))
             (fact("Drifted", count_minions(drifted.iter().copied())))
             @if let Some(oldest_check) = oldest_check {
-                (fact("Oldest look", timestamp_with_age(oldest_check, now)))
+                (fact("Oldest check", timestamp_with_age(oldest_check, now)))
             }
         }
         (render_first(ENTRIES_MAX, drifted.iter(), |drift| drift_section(drift, now)))
@@ -140,8 +141,8 @@ fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
         section {
             h2 { (drift.minion) }
             p class="hint" {
-                a href=(job_path(drift.jid).segment(&drift.minion)) { "Its plan" }
-                " of " (timestamp_with_age(drift.checked, now))
+                a href=(job_path(drift.jid).segment(&drift.minion)) { "Plan" }
+                " from " (timestamp_with_age(drift.checked, now))
             }
             (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
         }
@@ -184,7 +185,7 @@ fn state_details(state: &StateSummary) -> Markup {
     // Ask for one line too many. If that line exists, it becomes the note that there is more.
     let mut lines = state.details(LINES_MAX + 1);
     if let Some(last) = lines.get_mut(LINES_MAX) {
-        *last = "… `saltern job show` has the rest".into();
+        *last = "… run `saltern job show` to see the rest".into();
     }
 
     html! {

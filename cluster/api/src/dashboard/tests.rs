@@ -343,7 +343,7 @@ fn pages_that_show_connections_say_how_many_masters_reported() {
 
     for name in ["cluster", "minions", "minion", "job"] {
         let (_, page) = pages.iter().find(|(page, _)| *page == name).expect("a page");
-        assert!(page.contains("by what 1 of 2 masters say"), "{name}: {page}");
+        assert!(page.contains("incomplete: 1 of 2 masters reported"), "{name}: {page}");
     }
 }
 
@@ -510,14 +510,14 @@ fn invalid_requests_are_explained() {
     let select = |values: &[&str]| keys::find_selected(&keys, values.iter().copied()).err();
 
     for (error, expected) in [
-        (select(&[]), "no key is chosen: go back and tick"),
-        (select(&["web-1:0"]), "is gone: look at the list again"),
-        (select(&[value.as_str(); 101]), "keys are chosen: decide about fewer at a time"),
+        (select(&[]), "no keys are selected; go back and select"),
+        (select(&["web-1:0"]), "not found; reload the list of keys"),
+        (select(&[value.as_str(); 101]), "the selection exceeds the limit of 100 keys"),
         (
             keys::parse_decision("burn").err(),
-            "is no decision about a key: accept, reject or delete",
+            "invalid key operation \"burn\"; expected accept, reject or delete",
         ),
-        (run::parse_target_kind("moon").err(), "is no kind of target: "),
+        (run::parse_target_kind("moon").err(), "invalid target type \"moon\"; expected one of: "),
     ] {
         let HttpError(error) = error.expect(expected);
         assert!(error.message.contains(expected), "{}", error.message);
@@ -543,8 +543,8 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
     let job = job_view("x");
     let job_page =
         |role| jobs::show_body(&user(role), &job, None, &Default::default(), NOW).into_string();
-    assert!(job_page(Role::Operator).contains("End it…"));
-    assert!(!job_page(Role::Viewer).contains("End it…"));
+    assert!(job_page(Role::Operator).contains("Kill…"));
+    assert!(!job_page(Role::Viewer).contains("Kill…"));
 
     // So does starting one.
     let empty_page =

@@ -184,7 +184,7 @@ impl Authenticator {
         if let Some(value) = headers.get(header::AUTHORIZATION) {
             let Some(text) = bearer(value.as_bytes()) else {
                 return Err(denied(
-                    "the header Authorization is not `Bearer TOKEN`: send a token, or leave it out",
+                    "invalid Authorization header; use the form `Authorization: Bearer TOKEN`",
                 ));
             };
             return self.identify(text).await;
@@ -195,13 +195,14 @@ impl Authenticator {
                 Ok(Operator::local_admin(user_name(uid)))
             }
             Some(Caller::Local { uid }) => Err(denied(format!(
-                "user {uid} may not use this socket: run as root or as user {}, \
-                 or send the bearer token",
+                "uid {uid} is not allowed to use the master's Unix socket without a token; run \
+                 the command as root or as uid {}, or pass an API token with --token-file",
                 self.own_uid
             ))),
             Some(Caller::Remote { .. }) | None => Err(denied(
-                "no bearer token: send one of `saltern token create`, \
-                 or the one in this master's api_token_file, as `Authorization: Bearer …`",
+                "no API token in the request; send a token from `saltern token create` or from \
+                 this master's api_token_file, with --token-file or as `Authorization: Bearer \
+                 TOKEN`",
             )),
         }
     }
@@ -298,7 +299,7 @@ impl Authenticator {
         // this master's own estimate may lag.
         if replica.now().max(replica.tables().time()) >= record.expires {
             let message = format!(
-                "the token {id} ({}) ended at {}: ask an admin for another one",
+                "API token {id} ({}) expired at {}; ask an admin for a new one",
                 record.name, record.expires
             );
             return Err(denied(message));
@@ -320,8 +321,8 @@ fn denied(message: impl Into<String>) -> HttpError {
 /// Returns the error for a token that is neither the bootstrap token nor a well-formed API token.
 fn wrong_token() -> HttpError {
     denied(
-        "the bearer token is wrong: use one of `saltern token create`, \
-         or the one in this master's api_token_file",
+        "invalid API token; use a token from `saltern token create`, or the one in this master's \
+         api_token_file",
     )
 }
 
@@ -329,7 +330,7 @@ fn wrong_token() -> HttpError {
 /// tell the two cases apart.
 fn unknown_token(id: TokenId) -> HttpError {
     denied(format!(
-        "the bearer token {id} is unknown, was revoked or has ended: ask an admin for another one"
+        "API token {id} is unknown, was revoked or has expired; ask an admin for a new one"
     ))
 }
 
@@ -361,7 +362,7 @@ pub async fn authorise(
                 ?caller,
                 path = request.uri().path(),
                 reason = refusal.0.message,
-                "refused a request"
+                "API request rejected: authentication failed"
             );
             refusal.into_response()
         }
@@ -380,7 +381,7 @@ pub async fn require_role(
         Ok(()) => next.run(request).await,
         Err(refusal) => {
             let path = request.uri().path();
-            tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "refused a request");
+            tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "API request rejected: the caller does not have the required role");
             let target = format!("{} {path}", request.method());
             consensus
                 .audit_denied_request(

@@ -26,7 +26,7 @@ pub async fn require_own_ca(
             .any(|text| text.trim().parse::<Fingerprint>().is_ok_and(|listed| listed == own));
         if !lists_own_ca {
             let message = format!(
-                "this master belongs to another cluster, whose CA has the fingerprint {own}: \
+                "this master belongs to another cluster, whose CA has the fingerprint {own}; \
                  check --server, and --ca-fingerprint or --ca-file"
             );
             return HttpError::new(ApiErrorCode::Forbidden, message).into_response();

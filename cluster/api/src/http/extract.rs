@@ -18,7 +18,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     async fn from_request(request: Request, _: &S) -> Result<Self, HttpError> {
         let too_long = |_| {
             let message = format!(
-                "the body cannot be read, or is longer than {API_BODY_BYTES_MAX} bytes: send less"
+                "the request body is incomplete or exceeds the limit of {API_BODY_BYTES_MAX} \
+                 bytes; retry with a smaller request"
             );
             HttpError::new(ApiErrorCode::Invalid, message)
         };
@@ -27,10 +28,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             .await
             .map_err(too_long)?;
         let value = serde_json::from_slice(&bytes).map_err(|error| {
-            HttpError::new(
-                ApiErrorCode::Invalid,
-                format!("the body is not what it should be: {error}"),
-            )
+            HttpError::new(ApiErrorCode::Invalid, format!("invalid JSON request body: {error}"))
         })?;
         Ok(Self(value))
     }
@@ -48,7 +46,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
         let to_error = |error: axum::extract::rejection::QueryRejection| {
             HttpError::new(
                 ApiErrorCode::Invalid,
-                format!("the query is not what it should be: {}", error.body_text()),
+                format!("invalid query string: {}", error.body_text()),
             )
         };
         parsed.map(|query| Self(query.0)).map_err(to_error)

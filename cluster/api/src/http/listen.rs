@@ -15,7 +15,8 @@ const BACKLOG: u32 = 1024;
 pub enum ListenError {
     /// The TCP port is in use, or the address does not belong to this machine.
     #[error(
-        "cannot listen on {address} for the API: {source}; choose another api_port or interface"
+        "cannot listen on {address} for the API: {source}; change api_port or interface in the \
+         master's configuration"
     )]
     Tcp {
         /// The address that could not be bound.
@@ -24,19 +25,25 @@ pub enum ListenError {
         source: std::io::Error,
     },
     /// Another process is listening on the Unix socket.
-    #[error("{path} is served by another process: stop it, or choose another socket")]
+    #[error(
+        "the API socket {path} is in use by another process; stop that process, or change \
+             `socket` in the master's configuration"
+    )]
     SocketTaken {
         /// The path of the socket.
         path: PathBuf,
     },
     /// A file that is not a socket exists at the socket's path.
-    #[error("{path} exists and is no socket: move it away, or choose another socket")]
+    #[error(
+        "cannot create the API socket: {path} already exists and is not a socket; move the \
+             file, or change `socket` in the master's configuration"
+    )]
     NotASocket {
         /// The path of the socket.
         path: PathBuf,
     },
     /// The Unix socket could not be created.
-    #[error("cannot make the socket {path}: {source}")]
+    #[error("cannot create the API socket {path}: {source}")]
     Socket {
         /// The path of the socket.
         path: PathBuf,

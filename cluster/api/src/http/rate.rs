@@ -92,14 +92,14 @@ impl ApiRateLimiter {
         }
 
         let who = if token_allows {
-            format!("the address {}", peer.ip())
+            format!("address {}", peer.ip())
         } else {
-            format!("the token {}", operator.name)
+            format!("token {:?}", operator.name)
         };
         let message = format!(
-            "{who} asks more than {per_second} times a second, \
-             which is the setting api_requests_per_second: wait for the seconds in Retry-After, \
-             and follow /v1/events instead of asking again and again"
+            "{who} exceeds the API rate limit of {per_second} per second (setting \
+             api_requests_per_second); retry after the time in the Retry-After header, and watch \
+             /v1/events instead of polling"
         );
         Err(HttpError::new(ApiErrorCode::Busy, message))
     }
@@ -114,8 +114,8 @@ impl ApiRateLimiter {
         }
 
         let message = format!(
-            "{} was refused too often: wait for the seconds in Retry-After, \
-             and send a token that is good",
+            "too many failed authentication attempts from {}; wait for the time in the \
+             Retry-After header, then retry with a valid token",
             peer.ip()
         );
         HttpError::new(ApiErrorCode::Busy, message)
@@ -177,7 +177,10 @@ mod tests {
 
         let HttpError(failure) = rates.admit(remote(2), &bearer(1), 10).expect_err("used up");
         assert_eq!(failure.code, ApiErrorCode::Busy);
-        assert!(failure.message.contains("the token t1 asks more than 10 times"), "{failure}");
+        assert!(
+            failure.message.contains("token \"t1\" exceeds the API rate limit of 10 "),
+            "{failure}"
+        );
         assert_eq!(
             count_admitted(&rates, remote(1), &bearer(2)),
             0,

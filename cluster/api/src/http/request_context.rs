@@ -107,13 +107,15 @@ pub fn timeout_error(timeout: Duration, is_read: bool) -> HttpError {
     let ms = timeout.as_millis();
     if is_read {
         let message = format!(
-            "no answer within {ms} ms: ask again, give it more time, or ask another master"
+            "the request timed out after {ms} ms; retry with a longer timeout, or try another \
+             master"
         );
         return HttpError::new(ApiErrorCode::Busy, message);
     }
 
     let message = format!(
-        "no answer within {ms} ms: the outcome is unknown, ask again under the same request id"
+        "the write timed out after {ms} ms and the outcome is unknown; retry with the same \
+         request id (--request-id, or the saltern-request header)"
     );
     HttpError::new(ApiErrorCode::Unknown, message)
 }
@@ -126,7 +128,10 @@ fn requested_timeout(headers: &HeaderMap) -> Result<Duration, HttpError> {
     match text.parse::<u64>() {
         Ok(ms) if ms > 0 => Ok(Duration::from_millis(ms).min(REQUEST_TIMEOUT)),
         Ok(_) | Err(_) => {
-            let message = format!("{DEADLINE_HEADER} is {text:?}: give milliseconds, at least 1");
+            let message = format!(
+                "invalid {DEADLINE_HEADER} header {text:?}; specify a number of \
+                                 milliseconds, at least 1"
+            );
             Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
     }

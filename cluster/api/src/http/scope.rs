@@ -47,7 +47,8 @@ impl Operator {
         let name = &self.name;
         let scope = &self.scope;
         let message = format!(
-            "{name} may not read {what}: its targets are {scope}; ask an admin for a token that may"
+            "token {name:?} is not allowed to read {what}, because its targets are limited to \
+             {scope}; ask an admin for a token with a wider --target"
         );
         HttpError::new(ApiErrorCode::Forbidden, message)
     }
@@ -79,9 +80,7 @@ impl Operator {
         view.missing.retain(|missing| self.can_read(&missing.minion));
         view.unmatched.retain(|missing| self.can_read(&missing.minion));
         if view.minions.is_empty() {
-            return Err(
-                self.out_of_scope(&format!("the job {}, which is for others", view.summary.jid))
-            );
+            return Err(self.out_of_scope(&format!("job {}", view.summary.jid)));
         }
 
         let count = |number: usize| cast::saturating::<u32>(number);
@@ -206,7 +205,10 @@ mod tests {
             .0
             .message;
         assert!(
-            refused.contains("ci may not read minion db-1: its targets are web-*, lb-?"),
+            refused.contains(
+                "token \"ci\" is not allowed to read minion db-1, because its targets are limited \
+                 to web-*, lb-?"
+            ),
             "{refused}"
         );
         assert!(ci.require_read_all("the audit log").is_err());

@@ -94,10 +94,12 @@ impl ConnectionContext {
 
 /// The raw HTTP response for a client on the Unix socket that has too many connections. TLS
 /// connections are closed without a response.
-const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
-    connection: close\r\ncontent-length: 178\r\n\r\n\
-    {\"error\":{\"code\":\"busy\",\"message\":\"this client has too many connections already: close some\",\
-    \"remedy\":\"wait for the seconds in Retry-After and ask again, or ask another master\"}}";
+const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
+    connection: close\r\ncontent-length: 176\r\n\r\n\
+    {\"error\":{\"code\":\"busy\",\
+    \"message\":\"this client has too many open API connections; close some\",\
+    \"remedy\":\"retry after the time in the Retry-After header, or use another master\"}}";
 
 /// Accepts connections on the Unix socket and serves each in a task on `tasks`, until the context
 /// is cancelled. The caller is identified by the socket's peer credentials.
@@ -129,7 +131,7 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API's socket; trying again");
+                tracing::warn!(%error, "cannot accept a connection on the API's Unix socket; retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -184,10 +186,10 @@ pub async fn serve_tls(
                             .await;
                         }
                         Ok(Err(error)) => {
-                            tracing::debug!(%peer, %error, "a TLS handshake on the API's port failed")
+                            tracing::debug!(%peer, %error, "TLS handshake with an API client failed")
                         }
                         Err(_) => {
-                            tracing::debug!(%peer, "dropped a silent connection on the API's port")
+                            tracing::debug!(%peer, "closed an API connection because its TLS handshake timed out")
                         }
                     }
                 };
@@ -195,7 +197,7 @@ pub async fn serve_tls(
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API's port; trying again");
+                tracing::warn!(%error, "cannot accept a connection on the API port; retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -277,7 +279,7 @@ async fn serve_connection<S>(
         if is_stall(&error) {
             rejections.count_and_report(Reason::ApiSlowReader, &client.to_string());
         }
-        tracing::debug!(?caller, %error, "an API connection ended early");
+        tracing::debug!(?caller, %error, "API connection closed with an error");
     }
 }
 
@@ -290,13 +292,23 @@ fn is_stall(error: &hyper::Error) -> bool {
 
 /// Returns the `NotFound` error for a request to an unknown path.
 pub async fn no_such_path(request: Request) -> HttpError {
-    let message = format!("there is no {} {} in this API", request.method(), request.uri().path());
+    let message = format!(
+        "API route {} {} not found; see /v1/openapi.json for the available \
+                           routes",
+        request.method(),
+        request.uri().path()
+    );
     HttpError::new(ApiErrorCode::NotFound, message)
 }
 
 /// Returns the `Invalid` error for a request whose path does not support its method.
 pub async fn no_such_method(request: Request) -> HttpError {
-    let message = format!("{} does not take {}", request.uri().path(), request.method());
+    let message = format!(
+        "API path {} does not support the method {}; see /v1/openapi.json for \
+                           the supported methods",
+        request.uri().path(),
+        request.method()
+    );
     HttpError::new(ApiErrorCode::Invalid, message)
 }
 

@@ -41,7 +41,10 @@ impl<S> WriteTimeoutStream<S> {
         }
         let timer = self.stall_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(STALL_MAX)));
         ready!(timer.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read")))
+        Poll::Ready(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "the API client stopped reading the response",
+        )))
     }
 }
 

@@ -88,7 +88,7 @@ async fn callers_are_authenticated_by_peer_credentials_or_by_token() {
         .await
         .expect_err("neither root nor the master");
     assert!(
-        failure.message.contains("may not use this socket: run as root or as user 990"),
+        failure.message.contains("without a token; run the command as root or as uid 990"),
         "{failure}"
     );
 
@@ -171,7 +171,7 @@ async fn every_refusal_has_the_same_body() {
     // Each case is a bad request with its expected status, error code and part of the message.
     let oversized_body = format!("{{\"pad\": \"{}\"}}", "x".repeat(API_BODY_BYTES_MAX));
     for (request, status, code, expected_message) in [
-        (request("POST", "/submit", valid_body), 401, ApiErrorCode::Denied, "no bearer token"),
+        (request("POST", "/submit", valid_body), 401, ApiErrorCode::Denied, "no API token"),
         (as_root(request("POST", "/submit", "{")), 400, ApiErrorCode::Invalid, "EOF"),
         (as_root(request("POST", "/submit", "{\"fun\": 1}")), 400, ApiErrorCode::Invalid, "fun"),
         (
@@ -184,7 +184,7 @@ async fn every_refusal_has_the_same_body() {
             as_root(request("GET", "/submit", "")),
             400,
             ApiErrorCode::Invalid,
-            "/submit does not take GET",
+            "/submit does not support the method GET",
         ),
         (as_root(request("GET", "/v9/keys", "")), 404, ApiErrorCode::NotFound, "/v9/keys"),
         (as_root(request("GET", "/slow", "")), 429, ApiErrorCode::Busy, "30000 ms"),
@@ -192,7 +192,7 @@ async fn every_refusal_has_the_same_body() {
             as_root(request("POST", "/slow", "")),
             503,
             ApiErrorCode::Unknown,
-            "30000 ms: the outcome is unknown",
+            "30000 ms and the outcome is unknown",
         ),
         (
             as_root(with_deadline(request("POST", "/slow", ""), "1500")),
@@ -327,7 +327,7 @@ async fn a_stale_socket_is_replaced_and_a_live_one_is_not() {
     let file = home.path().join("file");
     std::fs::write(&file, "precious").expect("written");
     let refused = bind_unix(&file).await.expect_err("no socket").to_string();
-    assert!(refused.contains("no socket"), "{refused}");
+    assert!(refused.contains("is not a socket"), "{refused}");
     assert_eq!(std::fs::read(&file).expect("still there"), b"precious");
 }
 

@@ -47,7 +47,7 @@ pub struct AuditQuery {
     action: Option<String>,
     /// Only actions that were received by the master with this numeric id.
     via: Option<u64>,
-    /// Only actions of the last this many milliseconds.
+    /// Only actions that are at most this old, in milliseconds.
     within_ms: Option<u64>,
     #[serde(default)]
     refused: bool,
@@ -71,17 +71,23 @@ pub async fn list(
     let limit = query.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         return invalid(format!(
-            "a page of {limit} entries: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
+            "invalid limit {limit}; request 1 to {PAGE_MAX} audit log entries per page, and use \
+             `before` for the next page"
         ));
     }
     if query.before.is_some() && query.after.is_some() {
-        return invalid("`before` goes back and `after` goes on: give one of them".into());
+        return invalid(
+            "cannot combine `before` and `after` in an audit log query; specify only \
+                        one of them"
+                .into(),
+        );
     }
 
     // Limit the cost of the glob, because matching blocks the applying of log entries.
     if let Some(action) = query.action.as_ref().filter(|action| action.len() > PATTERN_BYTES_MAX) {
         return invalid(format!(
-            "the pattern of an action has {} bytes, the limit is {PATTERN_BYTES_MAX}",
+            "the audit action pattern is {} bytes long, which exceeds the limit of \
+             {PATTERN_BYTES_MAX}; use a shorter pattern",
             action.len()
         ));
     }
@@ -89,7 +95,8 @@ pub async fn list(
     let action = query.action.as_deref().map(Glob::new);
     if action.as_ref().is_some_and(|action| action.steps_max(ACTION_BYTES) > PATTERN_STEPS_MAX) {
         return invalid(
-            "the pattern of an action is too expensive: use fewer ? and [...] between its stars"
+            "the audit action pattern is too expensive to match; use fewer ? and [...] between \
+             the * wildcards"
                 .into(),
         );
     }
@@ -164,7 +171,8 @@ impl Api {
             action,
             target,
             cause,
-            "what was done stands here and not in the audit log"
+            "cannot write to the audit log; the action was carried out, and this line may be its \
+             only record"
         );
     }
 }

@@ -43,7 +43,8 @@ pub async fn status(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<ClusterS
     api.read_unpinned(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
-                "this master has not caught up with its cluster yet: try again, or ask another one";
+                "this master has not caught up with the cluster yet; try again, or use another \
+                 master";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
 
@@ -152,7 +153,7 @@ pub async fn join_token(
         uses = request.uses,
         expires = %view.expires,
         operator = operator.name,
-        "made a join token"
+        "join token created"
     );
     Ok(api.answer(view))
 }
@@ -175,7 +176,7 @@ pub async fn join(
     let Some(_slot) = api.joins.take(client.clone(), 1) else {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
-            "other machines are joining through this master: try again",
+            "this master is busy with other join requests; try again in a moment",
         ));
     };
 

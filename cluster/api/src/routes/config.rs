@@ -37,7 +37,7 @@ pub async fn set(
         api.propose(&operator, command, step_request_id(request_id, step)).await?.applied?;
     }
 
-    tracing::info!(setting, %value, operator = operator.name, "changed a setting");
+    tracing::info!(setting, %value, operator = operator.name, "cluster setting changed");
     Ok(api.answer(api.consensus.tables().settings()))
 }
 

@@ -65,7 +65,7 @@ pub async fn perform_step(
                 drill = id,
                 title,
                 operator = operator.name,
-                "this master takes part in a drill"
+                "drill started on this master; faults may be injected on purpose"
             );
 
             // Every master derives the same request id, so the audit log gets only one entry.
@@ -101,7 +101,7 @@ pub async fn perform_step(
                 fault = fault.name(),
                 duration_ms,
                 operator = operator.name,
-                "a drill strikes this master"
+                "drill injected a fault into this master; the fault ends automatically"
             );
             apply_process_fault(&api, &drill, &fault);
         }
@@ -112,14 +112,18 @@ pub async fn perform_step(
             tracing::warn!(
                 drill = id,
                 operator = operator.name,
-                "a drill's faults are reverted here"
+                "drill faults reverted on this master; no action is needed"
             );
         }
 
         // Release the lease.
         DrillRequest::End { drill: id } => {
             drill.with_faults(|active_faults, now| active_faults.end(&id, now));
-            tracing::warn!(drill = id, operator = operator.name, "a drill is over here");
+            tracing::warn!(
+                drill = id,
+                operator = operator.name,
+                "drill ended on this master; no action is needed"
+            );
         }
         DrillRequest::Canary { drill: id, value } => {
             // A canary is a test write that shows whether the cluster can still commit.
@@ -146,8 +150,8 @@ pub async fn perform_step(
 /// Returns this master's state in fault-injection drills. Fails with `Conflict` if the master is
 /// embedded in another program, where drills are not supported.
 fn require_drill_support(api: &Api) -> Result<&Drill, HttpError> {
-    let message =
-        "this master is not one that drills can be made with: it runs inside another program";
+    let message = "cannot run a drill on this master: it is embedded in another program; use masters that \
+         run as saltern-master processes";
     api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
 }
 
@@ -158,8 +162,8 @@ fn require_allowed(api: &Api) -> Result<(), HttpError> {
     }
 
     let message = format!(
-        "this cluster allows no drills: `saltern config set {DRILLS_ALLOWED_SETTING} true`, \
-         and false when you are done"
+        "drills are disabled in this cluster; enable them with `saltern config set \
+         {DRILLS_ALLOWED_SETTING} true`, and set it back to false afterwards"
     );
     Err(HttpError::new(ApiErrorCode::Denied, message))
 }
@@ -182,7 +186,7 @@ fn resolve_peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
 
     let master_list = api.master_list().ok_or_else(|| {
         let message =
-            "this master has not caught up with its cluster yet: try again, or ask another one";
+            "this master has not caught up with the cluster yet; try again, or use another master";
         HttpError::new(ApiErrorCode::NoQuorum, message)
     })?;
 
@@ -193,7 +197,8 @@ fn resolve_peers(api: &Api, fault: &Fault) -> Result<Vec<MasterId>, HttpError> {
             let known: Vec<&str> =
                 master_list.masters.iter().map(|master| master.name.as_str()).collect();
             let message = format!(
-                "{name:?} is no other master of this cluster: there are {}",
+                "invalid peer {name:?} in the drill fault: it must be another master of this \
+                 cluster; the masters are {}",
                 known.join(", ")
             );
             HttpError::new(ApiErrorCode::NotFound, message)
@@ -223,17 +228,17 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 // Simulate the crash by replacing this process with a new one, which stays down for
                 // `down_ms`. The call returns only if it fails.
                 let error = outage::exec_again(Some(Duration::from_millis(down_ms)));
-                tracing::error!(%error, "a drill failed to crash this master");
+                tracing::error!(%error, "cannot simulate a crash for the drill; this master keeps running");
             }
             Fault::Freeze { duration_ms } => {
                 match outage::freeze(Duration::from_millis(duration_ms)).await {
                     Ok(()) => {
                         tracing::warn!(
                             duration_ms,
-                            "this master was frozen by a drill, and goes on"
+                            "this master resumed after a drill froze it; no action is needed"
                         )
                     }
-                    Err(error) => tracing::error!(%error, "a drill failed to freeze this master"),
+                    Err(error) => tracing::error!(%error, "cannot freeze this master for the drill; it keeps running"),
                 }
             }
             Fault::Restart {} => {

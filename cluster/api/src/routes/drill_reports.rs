@@ -31,11 +31,12 @@ pub async fn store(
     if !report.is_object() {
         return Err(HttpError::new(
             ApiErrorCode::Invalid,
-            "a report is a JSON object, this is none: send what `-o json` prints",
+            "invalid drill report: expected a JSON object; send the output of `saltern drill run \
+             -o json`",
         ));
     }
 
-    tracing::info!(report = %name, operator = operator.name, "the report of a drill was sent here");
+    tracing::info!(report = %name, operator = operator.name, "drill report received");
 
     // Every master that gets the report derives the same request id, so the audit log gets only one
     // entry.
@@ -49,7 +50,10 @@ pub async fn store(
         let storage_error = |error: std::io::Error| {
             HttpError::new(
                 ApiErrorCode::Internal,
-                format!("the report {name} cannot be kept: {error}; make room, or see the disk"),
+                format!(
+                    "cannot store drill report {name}: {error}; check the free space and \
+                         permissions of the master's data directory"
+                ),
             )
         };
 
@@ -71,7 +75,10 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<Report
         let failed = |error: std::io::Error| {
             HttpError::new(
                 ApiErrorCode::Internal,
-                format!("the reports of drills cannot be read: {error}; see the disk"),
+                format!(
+                    "cannot read the drill reports: {error}; check the disk and permissions \
+                         of the master's data directory"
+                ),
             )
         };
         api.reports.list(LISTED_MAX).map_err(failed)
@@ -93,14 +100,14 @@ pub async fn show(
         Ok(Some(report)) => Ok(report),
         Ok(None) => {
             let message = format!(
-                "there is no report {name} at this master: it was not sent here, \
-                 or has been forgotten"
+                "drill report {name} not found on this master: it was not sent here, or was \
+                 deleted to make space for newer reports; try another master"
             );
             Err(HttpError::new(ApiErrorCode::NotFound, message))
         }
         Err(error) => Err(HttpError::new(
             ApiErrorCode::Internal,
-            format!("the report {name} cannot be read: {error}"),
+            format!("cannot read drill report {name}: {error}"),
         )),
     })
     .await

@@ -58,8 +58,8 @@ pub async fn events(
         && api.consensus.wait_until_applied(LogIndex(revision), CATCH_UP_TIMEOUT).await.is_err()
     {
         let message = format!(
-            "this master has applied entry {}, and the stream is to go on behind {revision}: \
-             ask another master, or wait",
+            "cannot resume the event stream after log index {revision}: this master has only \
+             applied log index {}; try again, or use another master",
             api.consensus.revision()
         );
         return Err(HttpError::new(ApiErrorCode::Busy, message));

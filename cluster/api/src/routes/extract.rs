@@ -125,7 +125,7 @@ impl Fresh {
 /// Freshness requirements that any read may specify.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct FreshnessQuery {
-    /// Wait until this master has applied at least this revision before responding.
+    /// Wait until this master has applied at least this log index before responding.
     revision: Option<u64>,
     /// Respond only after a majority of masters has confirmed that this master's data is current.
     #[serde(default)]
@@ -188,8 +188,9 @@ fn unconfirmed_error(error: ProposeError) -> HttpError {
         | ProposeError::Busy
         | ProposeError::NoDiskSpace(_) => HttpError::new(
             ApiErrorCode::NoQuorum,
-            "no quorum: no majority confirms that this master is current; \
-             ask without `consistent`, or another master",
+            "no quorum: a majority of the masters did not confirm that this master's data is \
+             current; use another master, or omit --consistent (`consistent` in the API) to \
+             accept possibly stale data",
         ),
     }
 }
@@ -200,8 +201,8 @@ fn lagging_error(api: &Api, revision: u64) -> HttpError {
         if api.consensus.quorum().fresh { ApiErrorCode::Busy } else { ApiErrorCode::NoQuorum };
 
     let message = format!(
-        "this master has applied revision {}, not {revision}, and waited {} s: try again, \
-         or ask another master",
+        "this master has applied log index {} and did not reach the requested log index \
+         {revision} within {} s; try again, or use another master",
         api.consensus.revision(),
         FRESH_TIMEOUT.as_secs()
     );

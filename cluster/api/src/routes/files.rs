@@ -188,8 +188,8 @@ impl FromRequestParts<Arc<Api>> for MayPush {
         let pusher = pusher.filter(|pusher| {
             TreeKind::ALL.into_iter().any(|tree| pusher.grant.can_push_to_tree(tree))
         });
-        let message =
-            "this token may not push to any environment: use one that was made with --push";
+        let message = "this token is not allowed to push to any environment; ask an admin for a token \
+             created with `saltern token create --push`";
         pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
     }
 }
@@ -280,7 +280,11 @@ impl Api {
         let ended =
             self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(work))).await;
         ended.ok().flatten().ok_or_else(|| {
-            HttpError::new(ApiErrorCode::Unknown, "this master stops: push again, to another one")
+            HttpError::new(
+                ApiErrorCode::Unknown,
+                "this master is shutting down, so the outcome of the file update \
+                                 is unknown; repeat the command on another master",
+            )
         })
     }
 

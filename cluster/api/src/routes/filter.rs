@@ -19,8 +19,8 @@ impl GlobFilter {
     pub(crate) fn new(pattern: &str) -> Result<Self, HttpError> {
         if pattern.trim().is_empty() || pattern.len() > TARGET_GLOB_BYTES_MAX {
             let message = format!(
-                "the glob is blank or too long ({} bytes): give one of up to \
-                 {TARGET_GLOB_BYTES_MAX} bytes, or '*' for all",
+                "invalid glob: it is blank or too long (length {}); specify a glob of up to \
+                 {TARGET_GLOB_BYTES_MAX} bytes, or '*' to match everything",
                 pattern.len()
             );
             return Err(HttpError::new(ApiErrorCode::Invalid, message));
@@ -58,7 +58,8 @@ impl GlobFilter {
 
 fn too_expensive(over: OverBudget) -> HttpError {
     let message = format!(
-        "the glob is too expensive: it needs {over}; use fewer ? and [...] between its stars"
+        "the glob is too expensive to match: it needs {over}; use fewer ? and [...] between the * \
+         wildcards"
     );
     HttpError::new(ApiErrorCode::Invalid, message)
 }

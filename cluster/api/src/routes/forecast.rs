@@ -38,7 +38,8 @@ pub async fn predict(
     api.read(move |api, tables| {
         let Some(master_list) = api.master_list() else {
             let message =
-                "this master has not caught up with its cluster yet: try again, or ask another one";
+                "this master has not caught up with the cluster yet; try again, or use another \
+                 master";
             return Err(HttpError::new(ApiErrorCode::NoQuorum, message));
         };
 

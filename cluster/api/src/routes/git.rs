@@ -67,7 +67,7 @@ async fn serve(
     if headers.get(CONTENT_TYPE).is_none_or(|given| *given != expected) {
         return Err(HttpError::new(
             ApiErrorCode::Invalid,
-            format!("the body is not {expected}: use git"),
+            format!("invalid Content-Type: expected {expected}; use a git client for this URL"),
         ));
     }
 
@@ -100,7 +100,8 @@ async fn webhook(State(api): State<Arc<Api>>) -> Result<StatusCode, HttpError> {
     }
     Err(HttpError::new(
         ApiErrorCode::NotFound,
-        "this master has no remotes: give every master gitfs_remotes or git_pillar",
+        "cannot handle the webhook: this master has no git remotes; configure gitfs_remotes or \
+         git_pillar on every master",
     ))
 }
 
@@ -128,7 +129,7 @@ async fn adapt_for_git(mut request: Request, next: Next) -> Response {
         // counted as a failed login.
         return plain_text_error(
             StatusCode::UNAUTHORIZED,
-            "give any user name, and an API token as the password",
+            "authentication required; use any user name, and an API token as the password",
         );
     };
 

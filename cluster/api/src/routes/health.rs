@@ -74,8 +74,8 @@ pub fn readiness_checks(
     disk: &DiskSpace,
 ) -> Vec<ReadinessCheck> {
     let quorum_failure = (!raft.quorum.fresh).then(|| match raft.quorum.stale_ms {
-        Some(ms) => format!("no contact to a majority of the masters for {ms} ms"),
-        None => "no contact to a majority of the masters".into(),
+        Some(ms) => format!("no contact with a majority of the masters for {ms} ms"),
+        None => "no contact with a majority of the masters".into(),
     });
 
     // The lag is the number of entries between the newest in any master's log and the last one
@@ -84,23 +84,32 @@ pub fn readiness_checks(
         raft.members.iter().filter_map(|member| member.last_log).chain([raft.last_log]).max();
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
     let lag_failure = match own_state {
-        None => Some("this master is not in the master list that it has applied".into()),
-        Some(MasterState::Joining) => Some("this master is joining".into()),
-        Some(MasterState::Active | MasterState::Draining) if lag > LAG_READY_MAX => {
-            Some(format!("{lag} entries behind, at most {LAG_READY_MAX} count as caught up"))
-        }
+        None => Some(
+            "this master is not in its own copy of the master list; it has not caught up \
+                      yet, or was removed"
+                .into(),
+        ),
+        Some(MasterState::Joining) => Some("this master is still joining the cluster".into()),
+        Some(MasterState::Active | MasterState::Draining) if lag > LAG_READY_MAX => Some(format!(
+            "this master is {lag} log entries behind, which exceeds the limit of \
+                          {LAG_READY_MAX}"
+        )),
         Some(MasterState::Active | MasterState::Draining) => None,
     };
 
-    let draining_failure = (own_state == Some(MasterState::Draining))
-        .then(|| "this master gives its minions away".to_owned());
+    let draining_failure = (own_state == Some(MasterState::Draining)).then(|| {
+        "this master is drained and accepts no minions; undo this with `saltern cluster \
+                  undrain`"
+            .to_owned()
+    });
 
     // With a critically full disk the master accepts no jobs, so operators should not be sent to
     // it. Job returns wait on the minions meanwhile.
     let disk_failure = (disk.level() >= SpaceLevel::Critical).then(|| {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         format!(
-            "{} MiB are free, {} MiB are to be kept free: make room on the disk",
+            "only {} MiB of disk space is free, which is less than the reserve of {} MiB; free up \
+             space on the disk of the data directory",
             mib(disk.free_bytes),
             mib(disk.reserve_bytes)
         )
@@ -136,7 +145,7 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
         }
         Err(error) => HttpError::new(
             ApiErrorCode::Internal,
-            format!("the metrics cannot be written: {error}"),
+            format!("cannot encode the metrics: {error}; this is a bug"),
         )
         .into_response(),
     }

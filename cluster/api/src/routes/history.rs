@@ -44,8 +44,8 @@ pub async fn show(
             None if tables.job(&jid)?.is_none() => Err(no_such_job(jid)),
             None => {
                 let message = format!(
-                    "{minion} was not among the targets of {jid}: \
-                     saltern job show {jid} names them"
+                    "job {jid} does not target minion {minion}; run `saltern job show {jid}` to \
+                     see its minions"
                 );
                 Err(HttpError::new(ApiErrorCode::NoMatch, message))
             }

@@ -104,7 +104,7 @@ pub async fn submit(
     let jid = submitted.jid;
     let minions = submitted.targeted.len();
     let trace = trace.as_ref().map(TraceParent::trace_id);
-    tracing::info!(%jid, function, minions, trace, operator = operator.name, "took a job");
+    tracing::info!(%jid, function, minions, trace, operator = operator.name, "job submitted");
     Ok(api.answer(submitted))
 }
 
@@ -137,7 +137,8 @@ pub async fn list(
     let limit = query.limit.unwrap_or(PAGE_DEFAULT);
     if !(1..=PAGE_MAX).contains(&limit) {
         let message = format!(
-            "a page of {limit} jobs: ask for 1 to {PAGE_MAX}, and for the rest with `before`"
+            "invalid limit {limit}; request 1 to {PAGE_MAX} jobs per page, and use `before` for \
+             the next page"
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
@@ -322,8 +323,10 @@ pub async fn events(
 
 /// Builds the `NotFound` error for a job that was never opened or has been purged.
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
-    let message =
-        format!("there is no job {jid} here: it was never opened, or its record has been purged");
+    let message = format!(
+        "job {jid} not found on this master; check the id with `saltern job list` (jobs \
+                 are deleted after keep_jobs_seconds)"
+    );
     HttpError::new(ApiErrorCode::NotFound, message)
 }
 

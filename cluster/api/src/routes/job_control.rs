@@ -78,7 +78,10 @@ async fn set_paused(
     let batch = job.batch.ok_or_else(|| {
         HttpError::new(
             ApiErrorCode::Conflict,
-            format!("the job {jid} went to all of its minions at once"),
+            format!(
+                "cannot pause or resume job {jid}: it was not started with --batch; to stop \
+                     it, run `saltern job kill {jid}`"
+            ),
         )
     })?;
     Ok(api.answer(batch))
@@ -136,7 +139,7 @@ pub async fn kill(
     // If the operator may read none of the job's minions, require permission to read all minions.
     // This refuses an operator with a restricted token.
     if !progress_by_minion.iter().any(|(_, minion, _)| operator.can_read(minion)) {
-        operator.require_read_all(&format!("the job {jid}, which is for others"))?;
+        operator.require_read_all(&format!("job {jid}"))?;
     }
 
     // Find the minions that may be running the job, and those still queued for a batch slot.
@@ -148,7 +151,7 @@ pub async fn kill(
     if running.is_empty() && queued == 0 && !ended_before {
         return Err(HttpError::new(
             ApiErrorCode::Conflict,
-            format!("the job {jid} has ended on every minion"),
+            format!("cannot kill job {jid}: it has already ended on every minion"),
         ));
     }
 

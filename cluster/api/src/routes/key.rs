@@ -221,7 +221,7 @@ fn changed_keys(reply: Reply) -> Result<Vec<KeyRecord>, HttpError> {
         | Reply::Joined { .. }
         | Reply::Token { .. } => Err(HttpError::new(
             ApiErrorCode::Conflict,
-            "this request id named another write before: draw a new one",
+            "this request id was already used for a different write; retry with a new request id",
         )),
     }
 }
@@ -346,9 +346,9 @@ fn resolve_selection(
     {
         let id = &first.minion;
         let message = format!(
-            "{id} has several keys, and one of them may be a stranger's: \
-             compare `saltern key show {id}` with `saltern-minion fingerprint` there, \
-             and accept by fingerprint"
+            "minion {id} has several keys, and one may belong to an impostor; compare `saltern \
+             key show {id}` with the output of `saltern-minion fingerprint` on the minion, then \
+             accept the right key by its fingerprint"
         );
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
     }
@@ -374,8 +374,8 @@ fn find_by_fingerprint<'a>(
     if prefix.len() < FINGERPRINT_DIGITS_MIN || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit())
     {
         let message = format!(
-            "{text:?} names no key: give at least {FINGERPRINT_DIGITS_MIN} hexadecimal digits of \
-             it"
+            "invalid key fingerprint {text:?}; specify at least {FINGERPRINT_DIGITS_MIN} \
+             hexadecimal digits"
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     }
@@ -384,21 +384,24 @@ fn find_by_fingerprint<'a>(
     match (matching.next(), matching.next()) {
         (None, _) => Err(HttpError::new(
             ApiErrorCode::NotFound,
-            format!("no key has the fingerprint {text}"),
+            format!(
+                "no key has the fingerprint {text}; run `saltern key show '*'` to see the \
+                     fingerprints"
+            ),
         )),
         (Some(key), None) => Ok(key),
         // Two minions share one key, so more digits would not help.
         (Some(one), Some(other)) if one.public_key == other.public_key => {
             let message = format!(
-                "{} and {} have one and the same key, as copied machines do: \
-                 name the id beside the fingerprint",
+                "minions {} and {} have the same key, which happens when a machine is cloned; \
+                 specify the minion id as well as the fingerprint",
                 one.minion, other.minion
             );
             Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
         (Some(_), Some(_)) => {
             let message = format!(
-                "several keys have a fingerprint that begins with {text}: give more digits"
+                "several keys have a fingerprint that begins with {text}; specify more digits"
             );
             Err(HttpError::new(ApiErrorCode::Invalid, message))
         }
@@ -417,7 +420,13 @@ fn no_eligible_key_error(
 ) -> HttpError {
     let subject = decision.eligible_keys_label(request.include_decided);
     let Some(key) = matching.first() else {
-        return HttpError::new(ApiErrorCode::NotFound, format!("{selection} matches no {subject}"));
+        return HttpError::new(
+            ApiErrorCode::NotFound,
+            format!(
+                "{selection} matches no {subject}; run `saltern key list` to see \
+                                 the keys"
+            ),
+        );
     };
 
     let state = match key.state {
@@ -435,7 +444,10 @@ fn no_eligible_key_error(
     // Give a hint if `include_decided` would make this key eligible even without a fingerprint.
     let (include_decided, is_exact) = (true, false);
     if decision.applies_to(key.state, include_decided, is_exact) {
-        message.push_str("; include decided keys to change that");
+        message.push_str(
+            "; pass --include-decided (`include_decided` in the API) to change it \
+                          anyway",
+        );
     }
 
     HttpError::new(ApiErrorCode::Conflict, message)
@@ -560,7 +572,7 @@ mod tests {
                 Decision::Accept,
                 Glob("web-3".into()),
                 ApiErrorCode::Conflict,
-                "web-3 is rejected; include decided",
+                "web-3 is rejected; pass --include-decided",
             ),
             (Decision::Accept, Glob("[".into()), ApiErrorCode::NotFound, ""),
             (Decision::Reject, by_prefix(5, 16), ApiErrorCode::Conflict, "web-3 is rejected"),
@@ -575,7 +587,7 @@ mod tests {
                 Decision::Delete,
                 Print("not hexadecimal".into()),
                 ApiErrorCode::Invalid,
-                "names no key",
+                "invalid key fingerprint",
             ),
         ] {
             let HttpError(failure) =
@@ -601,10 +613,7 @@ mod tests {
         let by_fingerprint_only = request(KeySelection::Fingerprint(shared_fingerprint.clone()));
         let HttpError(failure) = select(&keys, Decision::Accept, &by_fingerprint_only)
             .expect_err("the fingerprint matches two minions");
-        assert!(
-            failure.message.contains("web-1 and web-4 have one and the same key"),
-            "{failure:?}"
-        );
+        assert!(failure.message.contains("web-1 and web-4 have the same key"), "{failure:?}");
 
         // Adding the minion id selects exactly one of them.
         for (id, digits) in [("web-1", 64), ("web-4", 64), ("web-4", 8)] {

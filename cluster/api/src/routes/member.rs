@@ -54,7 +54,7 @@ pub async fn change(
             master,
             complete = answer.complete,
             operator = operator.name,
-            "a change of the masters"
+            "cluster membership change requested"
         );
     }
     Ok(api.answer(answer))
@@ -82,7 +82,7 @@ pub async fn transfer(
             from = answer.from,
             to = answer.to,
             operator = operator.name,
-            "leadership went over"
+            "leadership transferred"
         );
     }
 
@@ -123,7 +123,7 @@ pub async fn rotate(
     tracing::info!(
         epoch = before.epoch,
         operator = operator.name,
-        "the state secret is to be changed"
+        "rotation of the cluster encryption key requested"
     );
 
     // The rotation runs in the background. Poll until it has finished or time is up.
@@ -145,7 +145,7 @@ pub async fn stop(
     Extension(operator): Extension<Operator>,
 ) -> ApiResult<()> {
     api.record_audit(&operator, "master.stop", &api.credentials.name, None).await;
-    tracing::info!(operator = operator.name, "this master is asked to end");
+    tracing::info!(operator = operator.name, "shutdown requested through the API");
     api.leave.cancel();
     Ok(api.answer(()))
 }
@@ -154,7 +154,7 @@ pub async fn stop(
 /// masters have it, and which masters are accused of distributing a wrong secret.
 fn secrets_view(api: &Api) -> Result<SecretsView, HttpError> {
     let message =
-        "this master has not caught up with its cluster yet: try again, or ask another one";
+        "this master has not caught up with the cluster yet; try again, or use another master";
     let master_list =
         api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
     let secrets = api.consensus.tables().secret_epochs()?;

@@ -47,7 +47,8 @@ pub async fn list(
 ) -> ApiResult<Vec<MineEntry>> {
     if query.function.is_empty() || query.function.len() > FUNCTION_NAME_BYTES_MAX {
         let message = format!(
-            "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
+            "invalid mine function name: it is {} bytes long, but must be 1 to \
+             {FUNCTION_NAME_BYTES_MAX} bytes",
             query.function.len()
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));

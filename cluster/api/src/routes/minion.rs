@@ -62,12 +62,21 @@ pub async fn show(
         let Some(ordinal) = tables.ordinal_of(&id) else {
             let message = match tables.key(&id).map(|key| key.state) {
                 None | Some(KeyState::Denied | KeyState::Accepted) => {
-                    format!("there is no minion {id}")
+                    format!(
+                        "minion {id} not found; run `saltern minion list` to see the accepted \
+                             minions"
+                    )
                 }
                 Some(KeyState::Pending) => {
-                    format!("the key of {id} is not accepted yet: `saltern key accept {id}`")
+                    format!(
+                        "the key of minion {id} is not accepted yet; accept it with `saltern \
+                             key accept {id}`"
+                    )
                 }
-                Some(KeyState::Rejected) => format!("the key of {id} is rejected"),
+                Some(KeyState::Rejected) => format!(
+                    "the key of minion {id} is rejected; to accept it anyway, run \
+                                 `saltern key accept --include-decided {id}`"
+                ),
             };
             return Err(HttpError::new(ApiErrorCode::NotFound, message));
         };

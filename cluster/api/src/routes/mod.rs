@@ -324,10 +324,12 @@ impl Api {
         });
 
         reading.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "reading the tables ended early");
+            tracing::error!(%error, "a read of the cluster state was aborted; this is a bug, unless \
+                                 the master is shutting down");
             Err(HttpError::new(
                 ApiErrorCode::Internal,
-                "this master could not read its data: see its log",
+                "this master cannot read the cluster state; check its log, and use another master \
+                 in the meantime",
             ))
         })
     }
@@ -338,7 +340,7 @@ impl Api {
         let signed = self.consensus.tables().master_list()?;
         signed
             .decode_unverified()
-            .inspect_err(|error| tracing::error!(%error, "the master list cannot be read"))
+            .inspect_err(|error| tracing::error!(%error, "cannot decode the master list; this is a bug or corrupt data"))
             .ok()
     }
 
@@ -354,7 +356,10 @@ impl Api {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(full)) => {
                 self.rejections().count_and_report(Reason::ApiClient, &client.to_string());
-                Err(HttpError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once")))
+                Err(HttpError::new(
+                    ApiErrorCode::Busy,
+                    format!("{full}; send fewer API requests at a time"),
+                ))
             }
             Err(_) => {
                 self.rejections().count_expired(Queue::Api);
@@ -373,9 +378,8 @@ impl Api {
     ) -> Result<Reservation<Client>, HttpError> {
         self.streams.take(client.clone(), 1).ok_or_else(|| {
             self.rejections().count_and_report(Reason::ApiClient, &client.to_string());
-            let message = "this client watches as many streams as it may, \
-                           or this master serves as many as it can: end some, \
-                           or ask another master";
+            let message = "too many open streams for this client or on this master; close some \
+                           event or job streams, or use another master";
             HttpError::new(ApiErrorCode::Busy, message)
         })
     }

@@ -34,23 +34,26 @@ const DISPATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A reason for rejecting an entire request to move minions to another master.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum MoveError {
-    #[error("{0} minions are too many at once: at most {MOVES_MAX}")]
+    #[error(
+        "cannot move {0} minions in one request: this exceeds the limit of {MOVES_MAX}; move \
+             fewer at a time"
+    )]
     TooMany(usize),
-    #[error("there is no master {wanted:?}; there are {known}")]
+    #[error("master {wanted:?} not found; the masters are {known}")]
     NoSuchMaster { wanted: String, known: String },
     #[error(
-        "master {0} is still joining: it takes minions once `saltern cluster status` calls it \
-         active"
+        "cannot move minions to master {0}: it is still joining; wait until `saltern cluster \
+         status` shows it as active"
     )]
     Joining(String),
     #[error(
-        "master {0} is draining and takes no minions: choose another one, \
-         or let it take minions again with `saltern cluster undrain {0}`"
+        "cannot move minions to master {0}: it is draining; choose another master, or run \
+         `saltern cluster undrain {0}`"
     )]
     Draining(String),
     #[error(
-        "master {0} does not answer: choose another one, or leave --to away and each minion \
-         chooses; for the cause, see `saltern cluster status`"
+        "cannot move minions to master {0}: it is unreachable; check `saltern cluster status`, \
+         and choose another master or omit --to"
     )]
     Down(String),
 }
@@ -113,7 +116,7 @@ pub async fn move_minions(
     }
 
     let message =
-        "this master has not caught up with its cluster yet: try again, or ask another one";
+        "this master has not caught up with the cluster yet; try again, or use another master";
     let master_list =
         api.master_list().ok_or_else(|| HttpError::new(ApiErrorCode::NoQuorum, message))?;
 
@@ -177,7 +180,7 @@ pub async fn move_minions(
             stayed,
             to = request.to,
             operator = operator.name,
-            "minions are asked to move"
+            "requested minions to move to another master"
         );
     }
 
@@ -205,7 +208,7 @@ fn move_status(
     to: Option<MasterId>,
 ) -> MoveStatus {
     let Some(ordinal) = api.consensus.tables().ordinal_of(minion) else {
-        return MoveStatus::Unreachable("no minion of this name is accepted".into());
+        return MoveStatus::Unreachable("no accepted minion has this id".into());
     };
 
     // Presence is `Unknown` if the master that would know about the minion does not respond.
@@ -223,17 +226,20 @@ fn move_status(
                 MoveStatus::Pending(master, ordinal)
             }
         }
-        (Presence::Unknown, Some(master)) => {
-            MoveStatus::Unreachable(format!("its master, {}, does not answer", name(master)))
-        }
+        (Presence::Unknown, Some(master)) => MoveStatus::Unreachable(format!(
+            "the minion's master, {}, is unreachable",
+            name(master)
+        )),
         (Presence::Unknown, None) => MoveStatus::Unreachable(
-            "its location is unknown: a master does not answer, or this one has just started; \
-             ask again in a moment"
+            "the minion's master is unknown, because a master is unreachable or this master has \
+             just started; try again in a moment"
                 .into(),
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
-            Some(since) => MoveStatus::Unreachable(format!("it is disconnected since {since}")),
-            None => MoveStatus::Unreachable("it is not connected".into()),
+            Some(since) => {
+                MoveStatus::Unreachable(format!("the minion has been disconnected since {since}"))
+            }
+            None => MoveStatus::Unreachable("the minion is not connected".into()),
         },
     }
 }
@@ -260,7 +266,7 @@ async fn dispatch_via(
         match api.consensus.mesh().call(master, Channel::Work, &request, DISPATCH_TIMEOUT).await {
             Ok(Response::Dispatched(outcomes)) => Ok(outcomes.into_iter().collect()),
             Ok(Response::Failed(cause)) => Err(cause),
-            Ok(_) => Err("it answered something else".into()),
+            Ok(_) => Err("unexpected response (this is a bug)".into()),
             Err(error) => Err(error.to_string()),
         }
     };
@@ -275,9 +281,15 @@ async fn dispatch_via(
                 continue;
             }
             Ok(Some(DispatchOutcome::Absent) | None) => {
-                format!("it has just left {name}: look where it is, and ask again")
+                format!(
+                    "the minion has just disconnected from master {name}; check `saltern \
+                         minion list` and try again"
+                )
             }
-            Err(cause) => format!("its master, {name}, did not take the request: {cause}"),
+            Err(cause) => format!(
+                "cannot send the move request to the minion's master, {name}: \
+                                 {cause}"
+            ),
         };
         response.stayed.push(UnmovedMinion { minion, reason });
     }
@@ -316,7 +328,7 @@ mod tests {
                 ApiErrorCode::Conflict,
                 vec![format!("saltern cluster undrain {}", names[1])],
             ),
-            (&names[2], ApiErrorCode::Conflict, vec![names[2].clone(), "leave --to away".into()]),
+            (&names[2], ApiErrorCode::Conflict, vec![names[2].clone(), "omit --to".into()]),
         ] {
             let error = resolve(wanted).expect_err(wanted);
             assert_eq!(error.code(), code, "{wanted}");

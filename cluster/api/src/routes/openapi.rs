@@ -22,16 +22,17 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 /// The general description of the API at the top of the OpenAPI document.
-const ABOUT: &str = "The operators' API of a Saltern master, the same at each of them. \
-                     Every answer says how far the answering master had applied the log \
-                     (`revision`); a client that hands it back as a parameter never reads back in \
-                     time. Writes are named by `saltern-request`: \
-                     repeated under the same name they find the first answer. \
-                     Over HTTPS a bearer token says who asks; \
-                     on the unix socket the kernel does, unless a token is sent. \
-                     A request with the header `saltern-ca` is refused unless that lists the \
-                     fingerprint of this cluster's CA. \
-                     `x-saltern-role` is the least role that an operation needs.";
+const ABOUT: &str = "The HTTP API of a Saltern cluster. Every master serves the same API.\n\n\
+                     Over HTTPS, authenticate with an API token as the bearer token. On the Unix \
+                     socket, the master identifies the calling user unless you send a token. \
+                     `x-saltern-role` is the minimum role that an operation requires.\n\n\
+                     JSON responses include `revision`, the last log index that the responding \
+                     master has applied. Pass it as the `revision` parameter of a later read to \
+                     get data that is at least as recent, from any master.\n\n\
+                     To retry a write safely, send the same request id in the `saltern-request` \
+                     header. The master then returns the original result and does not repeat the \
+                     write.\n\nIf a request has a `saltern-ca` header, the master rejects it \
+                     unless the header lists the fingerprint of this cluster's CA.";
 
 /// One API route: an HTTP method and a path, with its handler, access rule and documentation.
 pub(super) struct Route {
@@ -106,8 +107,7 @@ impl Route {
             .trim_start_matches("/v1")
             .replace(['{', '}'], "")
             .replace(['/', '-', '.'], "_");
-        let error_response =
-            json!({ "description": "Refused", "content": json_content::<ApiErrorBody>(schemas) });
+        let error_response = json!({ "description": "The request failed", "content": json_content::<ApiErrorBody>(schemas) });
         let fields = json!({
             "operationId": format!("{}{path_id}", self.method),
             "summary": self.summary,
@@ -142,7 +142,7 @@ impl Route {
             }
             None => operation.header::<NonZeroU32>(
                 DEADLINE_HEADER,
-                "How long the client waits, in milliseconds",
+                "How long the client waits for the response, in milliseconds.",
             ),
         }
 
@@ -234,8 +234,8 @@ impl Describe for ClientRequestId {
     fn describe(operation: &mut Operation<'_>) {
         operation.header::<RequestId>(
             REQUEST_HEADER,
-            "Names the write: the same caller's retry finds the first answer, \
-             and a different request is refused",
+            "A request id that makes the write safe to retry. A retry by the same caller returns \
+             the original result. A different request with the same id is rejected.",
         );
     }
 }

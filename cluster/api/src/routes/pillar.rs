@@ -96,7 +96,7 @@ pub async fn set_secret(
     request_id: ClientRequestId,
     JsonBody(SetSecret { name, value, readers }): JsonBody<SetSecret>,
 ) -> ApiResult<SecretRecord> {
-    check_word("name of a secret", &name).map_err(invalid)?;
+    check_word("secret name", &name).map_err(invalid)?;
     readers.iter().try_for_each(SecretReaders::check).map_err(invalid)?;
 
     // Leave the value out when binding the request id, because a digest in the log would let a
@@ -116,7 +116,10 @@ pub async fn set_secret(
     let deleted_error = || {
         HttpError::new(
             ApiErrorCode::Conflict,
-            format!("the secret {name} has been deleted since: set it again"),
+            format!(
+                "secret {name} was deleted after this request set it; set it again with a new \
+                     request id"
+            ),
         )
     };
 
@@ -133,9 +136,9 @@ pub async fn set_secret(
             != *value
         {
             let message = format!(
-                "the secret {name} has another value: this request id was already used for a \
-                 different value, or the secret was set again since. \
-                 To set this value, use a new id"
+                "secret {name} has another value: this request id was already used for a \
+                 different value, or the secret has been set again since; retry with a new \
+                 request id"
             );
             return Err(HttpError::new(ApiErrorCode::Conflict, message));
         }
@@ -154,7 +157,7 @@ pub async fn delete_secret(
     request_id: ClientRequestId,
     JsonBody(secret): JsonBody<SecretName>,
 ) -> ApiResult<SecretName> {
-    check_word("name of a secret", &secret.name).map_err(invalid)?;
+    check_word("secret name", &secret.name).map_err(invalid)?;
     let request_id = request_id.bind(&api, &operator, "secret.delete", &secret.name)?;
     let command = PillarCommand::DeleteSecret { name: secret.name.clone() };
     api.propose(&operator, Command::Pillar(command), request_id).await?.applied?;
@@ -176,7 +179,8 @@ async fn seal(api: &Api, value: &str) -> Result<SealedValue, HttpError> {
     if state_secret.desired_epoch > state_secret.epoch {
         return Err(HttpError::new(
             ApiErrorCode::Busy,
-            "the state secret is being changed: try again",
+            "cannot set the secret while the cluster encryption key is being rotated; try again \
+             in a moment",
         ));
     }
 

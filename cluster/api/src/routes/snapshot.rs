@@ -47,8 +47,8 @@ pub async fn save(
         .status(api.consensus.id())
         .is_some_and(|own| own.missing > own.lost && own.error.is_some())
     {
-        let message =
-            "this master lacks revisions of files that belong into a backup: ask another master";
+        let message = "cannot create a backup: this master is missing file revisions and cannot fetch them; \
+             use another master, and see runbook/files-lag.md in the documentation";
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
 
@@ -56,7 +56,7 @@ pub async fn save(
     tracing::info!(
         operator = operator.name,
         revision = %api.consensus.revision(),
-        "writing an archive for an operator"
+        "sending a backup to an API client"
     );
 
     let (sender, receiver) = mpsc::channel(SECTIONS_QUEUED_MAX);
@@ -96,17 +96,18 @@ fn write_archive(
 
     match write(&api.files, &api.credentials, &mut sink) {
         Ok(written) => {
-            tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote an archive")
+            tracing::info!(revision = %written.revision, bytes = written.bytes, "backup sent to the API client")
         }
         Err(ArchiveWriteError::ReceiverGone) => {
-            tracing::info!("the client stopped reading the archive")
+            tracing::info!("backup cancelled because the API client disconnected")
         }
         Err(
             error @ (ArchiveWriteError::Store(_)
             | ArchiveWriteError::Files(_)
             | ArchiveWriteError::NotBootstrapped),
         ) => {
-            tracing::error!(%error, "an archive was not written to its end");
+            tracing::error!(%error, "cannot finish the backup, so the client's copy is incomplete; \
+                                 run `saltern snapshot save` again");
             // Sending fails if the client has disconnected too, which needs no handling.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));
         }
@@ -117,7 +118,8 @@ fn write_archive(
 fn acquire_backup_permit(api: &Api) -> Result<OwnedSemaphorePermit, HttpError> {
     Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
         let message =
-            "this master is writing another backup: wait for its end, or ask another master";
+            "this master is already writing a backup; wait for it to finish, or use another \
+             master";
         HttpError::new(ApiErrorCode::Busy, message)
     })
 }

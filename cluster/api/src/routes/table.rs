@@ -17,159 +17,187 @@ use std::sync::LazyLock;
 /// start a particular job is decided separately by the state machine.
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::get("/v1/openapi.json", openapi, "This document").unauthenticated(),
-        Route::get("/v1/whoami", token::whoami, "The caller and its rights").role(Viewer),
-        Route::get("/v1/audit", audit::list, "Who did what").role(Viewer),
-        Route::get("/v1/keys", key::list, "Every key").role(Viewer),
-        Route::post("/v1/keys/accept", key::accept, "Accept keys"),
-        Route::post("/v1/keys/reject", key::reject, "Reject keys"),
-        Route::post("/v1/keys/delete", key::delete, "Delete keys"),
+        Route::get("/v1/openapi.json", openapi, "Get this OpenAPI document").unauthenticated(),
+        Route::get("/v1/whoami", token::whoami, "Get the caller's identity and permissions")
+            .role(Viewer),
+        Route::get("/v1/audit", audit::list, "List audit log entries").role(Viewer),
+        Route::get("/v1/keys", key::list, "List minion keys").role(Viewer),
+        Route::post("/v1/keys/accept", key::accept, "Accept minion keys"),
+        Route::post("/v1/keys/reject", key::reject, "Reject minion keys"),
+        Route::post("/v1/keys/delete", key::delete, "Delete minion keys"),
         Route::get(
             "/v1/enrolments",
             enrolment::list,
-            "Enrolment tokens and values of autosign_grains",
+            "List enrolment tokens and autosign_grains values",
         ),
         Route::post(
             "/v1/enrolments",
             enrolment::allow,
-            "Let secrets accept the keys of new minions",
+            "Add enrolment tokens or grain values that accept new minions automatically",
         ),
         Route::delete(
             "/v1/enrolments/{id}",
             enrolment::revoke,
-            "End an enrolment token or a grain's value",
+            "Revoke an enrolment token or a grain value",
         ),
-        Route::get("/v1/jobs", job::list, "Jobs, newest first").role(Viewer),
+        Route::get("/v1/jobs", job::list, "List jobs, newest first").role(Viewer),
         Route::post("/v1/jobs", job::submit, "Start a job")
             .role(Operator)
-            .header(TRACE_HEADER, "W3C trace context"),
-        Route::get("/v1/jobs/{jid}", job::show, "One job, whole").role(Viewer),
-        Route::get("/v1/jobs/{jid}/events", job::events, "A job's answers as they come")
+            .header(TRACE_HEADER, "A W3C trace context to associate with the job."),
+        Route::get("/v1/jobs/{jid}", job::show, "Get a job with its returns").role(Viewer),
+        Route::get("/v1/jobs/{jid}/events", job::events, "Stream a job's returns as they arrive")
             .role(Viewer)
             .streams("text/event-stream"),
         Route::get(
             "/v1/jobs/{jid}/history",
             history::show,
-            "One minion's part of a job, step by step",
+            "Get the history of a job on one minion",
         )
         .role(Viewer),
-        Route::post("/v1/jobs/{jid}/pause", job_control::pause, "Pause a batched job")
+        Route::post("/v1/jobs/{jid}/pause", job_control::pause, "Pause a batch job").role(Operator),
+        Route::post("/v1/jobs/{jid}/resume", job_control::resume, "Resume a batch job")
             .role(Operator),
-        Route::post("/v1/jobs/{jid}/resume", job_control::resume, "Resume a batched job")
-            .role(Operator),
-        Route::post("/v1/jobs/{jid}/kill", job_control::kill, "End a job").role(Operator),
+        Route::post("/v1/jobs/{jid}/kill", job_control::kill, "Kill a job").role(Operator),
         Route::get(
             "/v1/jobs/{jid}/changes",
             changes::show,
-            "A plan or a state run, by distinct change",
+            "Get the changes of a plan or state run, grouped across minions",
         )
         .role(Viewer),
         Route::get(
             "/v1/drift",
             changes::drift,
-            "What has drifted on each minion, by its newest plan",
+            "List each minion's drift according to its latest plan",
         )
         .role(Viewer),
-        Route::get("/v1/mine", mine::list, "What minions publish for each other").role(Viewer),
-        Route::get("/v1/minions", minion::list, "Accepted minions, and where they are")
-            .role(Viewer),
-        Route::get("/v1/minions/{id}", minion::show, "One minion with its grains").role(Viewer),
-        Route::post("/v1/minions/{id}/labels", pillar::label, "Set and remove labels of a minion"),
+        Route::get(
+            "/v1/mine",
+            mine::list,
+            "List the values that minions have published to the mine",
+        )
+        .role(Viewer),
+        Route::get(
+            "/v1/minions",
+            minion::list,
+            "List accepted minions and their connection status",
+        )
+        .role(Viewer),
+        Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
+        Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
         Route::get(
             "/v1/minions/{id}/pillar",
             pillar::show,
-            "A minion's pillar, with secrets masked",
+            "Get a minion's pillar, with secrets masked",
         ),
-        Route::get("/v1/pillar", pillar::report, "What is wrong with pillar and secrets"),
-        Route::get("/v1/secrets", pillar::secrets, "Secrets, without their values"),
-        Route::post("/v1/secrets", pillar::set_secret, "Set a secret, or who is given it"),
-        Route::post("/v1/secrets/delete", pillar::delete_secret, "Forget a secret"),
+        Route::get("/v1/pillar", pillar::report, "List problems with pillar and secrets"),
+        Route::get("/v1/secrets", pillar::secrets, "List secrets, without their values"),
+        Route::post("/v1/secrets", pillar::set_secret, "Set a secret's value or its readers"),
+        Route::post("/v1/secrets/delete", pillar::delete_secret, "Delete a secret"),
         Route::get(
             "/v1/files/environments",
             files::environments,
-            "Environments of files and pillar",
+            "List file and pillar environments",
         )
         .role(Viewer),
-        Route::get("/v1/files/log", files::log, "The usable revisions of an environment")
+        Route::get("/v1/files/log", files::log, "List the usable revisions of an environment")
             .role(Viewer),
-        Route::get("/v1/files/list", files::list, "The files of a revision").role(Viewer),
-        Route::get("/v1/files/content", files::content, "One file")
+        Route::get("/v1/files/list", files::list, "List the files in a revision").role(Viewer),
+        Route::get("/v1/files/content", files::content, "Download a file")
             .role(Viewer)
             .streams("application/octet-stream"),
-        Route::get("/v1/files/diff", files::diff, "What changed between two revisions")
-            .role(Viewer),
-        Route::post(
-            "/v1/files/offer",
-            files::offer,
-            "Which objects the push of a directory has to bring",
-        )
-        .role(Operator),
+        Route::get("/v1/files/diff", files::diff, "Compare two revisions").role(Viewer),
+        Route::post("/v1/files/offer", files::offer, "Find out which objects a push must upload")
+            .role(Operator),
         Route::post("/v1/files/push", files::push, "Push a directory")
             .role(Operator)
             .streams("application/json"),
-        Route::post("/v1/files/remove", files::remove, "Remove an environment, or sources of it")
-            .role(Operator),
+        Route::post(
+            "/v1/files/remove",
+            files::remove,
+            "Remove an environment or some of its sources",
+        )
+        .role(Operator),
         Route::post(
             "/v1/files/update",
             files::update,
-            "Read directories and remotes now, and list what went wrong",
+            "Reread watched directories, fetch git remotes and report any problems",
         )
         .role(Operator)
         .streams("application/json"),
-        Route::post("/v1/moves", moves::move_minions, "Have minions work through another master"),
-        Route::get("/v1/cluster/status", cluster::status, "The cluster as this master sees it")
-            .role(Viewer),
+        Route::post("/v1/moves", moves::move_minions, "Move minions to another master"),
+        Route::get(
+            "/v1/cluster/status",
+            cluster::status,
+            "Get the cluster status as this master sees it",
+        )
+        .role(Viewer),
         Route::get(
             "/v1/cluster/forecast",
             forecast::predict,
-            "What the loss of some masters would mean",
+            "Predict the effect of losing some masters",
         )
         .role(Viewer),
         Route::get(
             "/v1/cluster/secrets",
             member::secrets,
-            "Which state secret is in force, and who holds it",
+            "Get the rotation status of the cluster encryption key",
         )
         .role(Viewer),
         Route::post(
             "/v1/cluster/join-token",
             cluster::join_token,
-            "Make a join token for new masters",
+            "Create a join token for new masters",
         ),
         Route::post(
             "/v1/cluster/join",
             cluster::join,
-            "Become a master: the join token in the body proves the right to",
+            "Join the cluster as a new master, using a join token",
         )
         .unauthenticated(),
-        Route::post("/v1/cluster/members", member::change, "Change what a master is"),
-        Route::post("/v1/cluster/transfer-leader", member::transfer, "Have another master lead"),
+        Route::post(
+            "/v1/cluster/members",
+            member::change,
+            "Promote, demote, drain, undrain or remove a master",
+        ),
+        Route::post(
+            "/v1/cluster/transfer-leader",
+            member::transfer,
+            "Transfer leadership to another master",
+        ),
         Route::post(
             "/v1/cluster/rotate-secrets",
             member::rotate,
-            "Put a new state secret in the place of the one in force",
+            "Rotate the cluster encryption key",
         ),
-        Route::post("/v1/master/stop", member::stop, "Have this master end in order"),
-        Route::get("/v1/config", config::list, "Every replicated setting").role(Viewer),
-        Route::put("/v1/config/{name}", config::set, "Change a setting on every master"),
-        Route::get("/v1/drill", drill::show, "What this master says of drills").role(Viewer),
-        Route::post("/v1/drill", drill::perform_step, "Take part in a drill"),
-        Route::get("/v1/drills", drill_reports::list, "Reports of drills that this master holds")
+        Route::post("/v1/master/stop", member::stop, "Shut down this master gracefully"),
+        Route::get("/v1/config", config::list, "List cluster settings").role(Viewer),
+        Route::put("/v1/config/{name}", config::set, "Change a cluster setting"),
+        Route::get("/v1/drill", drill::show, "Get this master's drill status").role(Viewer),
+        Route::post("/v1/drill", drill::perform_step, "Perform a drill step on this master"),
+        Route::get("/v1/drills", drill_reports::list, "List the drill reports on this master")
             .role(Viewer),
-        Route::get("/v1/drills/{name}", drill_reports::show, "One report of a drill").role(Viewer),
-        Route::post("/v1/drills/{name}", drill_reports::store, "Leave the report of a drill here"),
-        Route::get("/v1/tokens", token::list, "Tokens, without their secrets"),
-        Route::post("/v1/tokens", token::create, "Make a token"),
-        Route::delete("/v1/tokens/{id}", token::revoke, "End a token at once, by its id or name"),
+        Route::get("/v1/drills/{name}", drill_reports::show, "Get a drill report").role(Viewer),
+        Route::post(
+            "/v1/drills/{name}",
+            drill_reports::store,
+            "Store a drill report on this master",
+        ),
+        Route::get("/v1/tokens", token::list, "List API tokens, without their secrets"),
+        Route::post("/v1/tokens", token::create, "Create an API token"),
+        Route::delete("/v1/tokens/{id}", token::revoke, "Revoke an API token by its id or name"),
         Route::get(
             "/v1/events",
             event::events,
-            "Everything that happens, in one order at every master",
+            "Stream cluster events, in the same order on every master",
         )
         .role(Viewer)
         .streams("text/event-stream")
-        .header("last-event-id", "The id of the last event that the client has"),
-        Route::get("/v1/snapshot", snapshot::save, "An archive of everything the cluster knows")
+        .header(
+            "last-event-id",
+            "The id of the last event that the client received. The stream \
+                                 resumes after that event.",
+        ),
+        Route::get("/v1/snapshot", snapshot::save, "Download a backup of the cluster")
             .streams("application/octet-stream"),
     ]
 }

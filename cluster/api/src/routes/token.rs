@@ -67,7 +67,10 @@ pub async fn create(
         (None, Some(generated)) => (generated.id, generated.public_key()),
         // This cannot happen, because a token was generated above if the client sent none.
         (None, None) => {
-            return Err(HttpError::new(ApiErrorCode::Internal, "no token was drawn: ask again"));
+            return Err(HttpError::new(
+                ApiErrorCode::Internal,
+                "no API token was generated; this is a bug, try again",
+            ));
         }
     };
 
@@ -84,8 +87,9 @@ pub async fn create(
         // An earlier attempt of this request created a token with another id. The client missed
         // that response, so the secret is lost.
         let message = format!(
-            "this request made the token {:?} before, and its secret is lost: revoke that one, \
-             and ask under a new request id",
+            "an earlier attempt of this request already created token {:?}, and its secret cannot \
+             be shown again; revoke it with `saltern token revoke`, then retry with a new request \
+             id",
             request.name
         );
         return Err(HttpError::new(ApiErrorCode::Conflict, message));
@@ -96,7 +100,7 @@ pub async fn create(
         name = request.name,
         role = %request.role,
         operator = operator.name,
-        "made an API token"
+        "API token created"
     );
     Ok(api.answer(NewToken {
         record: stored.record,
@@ -125,7 +129,7 @@ pub async fn revoke(
         token = %record.id,
         name = record.name,
         operator = operator.name,
-        "revoked an API token"
+        "API token revoked"
     );
     Ok(api.answer(record))
 }
@@ -139,8 +143,10 @@ fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
         .find(|record| Some(record.id) == id || record.name == id_or_name);
     found.ok_or_else(|| {
         let id_or_name: String = id_or_name.chars().take(80).collect();
-        let message =
-            format!("there is no token {id_or_name:?}: `saltern token list` shows those there are");
+        let message = format!(
+            "API token {id_or_name:?} not found; run `saltern token list` to see the \
+                     tokens"
+        );
         HttpError::new(ApiErrorCode::NotFound, message)
     })
 }

@@ -148,7 +148,7 @@ impl Nemesis for ClockSkew {
         let Some(logged_at) = log
             .lines()
             .rev()
-            .filter(|line| line.contains("changed a setting"))
+            .filter(|line| line.contains("cluster setting changed"))
             .find_map(parse_log_timestamp)
         else {
             return Ok(None);

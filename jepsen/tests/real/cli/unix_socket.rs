@@ -45,7 +45,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
     shell.check_output(
         "SALTERN_TOKEN=wrong salt-run jobs.list_jobs 2>&1",
         77,
-        &["the bearer token is wrong"],
+        &["invalid API token"],
     )?;
     shell.check_output("saltern --token-file $LAB/absent key list 2>&1", 64, &["token file"])?;
     shell.check_output(

@@ -65,7 +65,7 @@ impl WebUiVisit {
         self.browser.tab_to("#token")?;
         self.browser.type_in("not-the-token")?;
         self.browser.press("Enter")?;
-        self.browser.wait_for("This token is not good here")?;
+        self.browser.wait_for("The token is invalid")?;
         self.browser.tab_to("#token")?;
         self.browser.type_in(token.trim())?;
         self.browser.press("Enter")?;
@@ -83,7 +83,7 @@ impl WebUiVisit {
     /// Accepts the pending key of `minion` on the keys page, and waits for the confirmation.
     fn accept(&mut self, minion: &str) -> anyhow::Result<()> {
         let browser = &mut self.browser;
-        browser.tab_to(&format!("input[aria-label='Choose {minion}']"))?;
+        browser.tab_to(&format!("input[aria-label='Select {minion}']"))?;
         browser.press(" ")?;
         browser.tab_to("button[value=accept]")?;
         browser.press("Enter")?;
@@ -109,7 +109,7 @@ impl WebUiVisit {
 
         browser.tab_to("main button")?;
         browser.press("Enter")?;
-        browser.wait_for("Run it on 4 minions")?;
+        browser.wait_for("Run on 4 minions")?;
         browser.tab_to("#do")?;
         browser.press("Enter")?;
         browser.wait(
@@ -147,7 +147,7 @@ impl WebUiVisit {
     /// checks that the revision's page reports the killed master `dead_master` as not responding.
     fn watch_a_push(&mut self, dead_master: &str) -> anyhow::Result<()> {
         self.open("/ui/files")?;
-        self.browser.wait_for("This page updates itself.")?;
+        self.browser.wait_for("This page updates automatically.")?;
         let revision = crate::files::revisions::steps::push(
             &self.test_cluster,
             self.ui_master,
@@ -156,8 +156,8 @@ impl WebUiVisit {
         self.browser.wait_for(&revision.commit.short())?;
         self.browser.tab_to("main a[href^='/ui/files?']")?;
         self.browser.press("Enter")?;
-        self.browser.wait_for("Usable revisions")?;
-        self.browser.wait_for(&format!("{dead_master} does not answer"))
+        self.browser.wait_for("Revisions that jobs can use")?;
+        self.browser.wait_for(&format!("{dead_master} is unreachable"))
     }
 
     /// Opens every page of the web UI and checks that it fits the width of a phone screen. With
@@ -274,8 +274,8 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
         // The other pages still work, and they report the dead master.
         visit.open("/ui/")?;
         let name = visit.test_cluster.cluster.fleet.masters[leader].name.clone();
-        visit.browser.wait_for(&format!("{name} does not answer."))?;
-        visit.browser.wait_for("One more failure of a voting master stops writes.")?;
+        visit.browser.wait_for(&format!("Master {name} is unreachable."))?;
+        visit.browser.wait_for("writes stop if one more voting master fails.")?;
         visit.read_the_report()?;
         visit.watch_a_push(&name)?;
         visit.open("/ui/jobs")?;
@@ -290,9 +290,9 @@ async fn the_web_ui_works_by_keyboard_and_survives_the_death_of_the_leader() -> 
 /// stale, and links to the two other masters.
 fn check_page_reports_its_dead_master(visit: &mut WebUiVisit) -> anyhow::Result<()> {
     visit.open("/ui/")?;
-    visit.browser.wait_for("This page updates itself.")?;
+    visit.browser.wait_for("This page updates automatically.")?;
     visit.test_cluster.kill_master(visit.ui_master)?;
-    visit.browser.wait_for("This master has not answered since")?;
+    visit.browser.wait_for("This master has not responded since")?;
     let links = visit.browser.evaluate("document.querySelectorAll('#silent a').length")?;
     ensure!(links == json!(2), "{links} other masters are named");
     Ok(())

@@ -244,7 +244,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.code() == Some(1), "{}", describe_output(&output));
     ensure!(stdout.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{stdout}");
-    ensure!(stdout.contains("minion-9: it is disconnected since "), "{stdout}");
+    ensure!(stdout.contains("minion-9: the minion has been disconnected since "), "{stdout}");
 
     check_move_refusals(&mut test_cluster, number, others).await?;
     check_minion_list_columns(&mut test_cluster, others[0]).await
@@ -279,7 +279,7 @@ async fn check_move_refusals(
         &["no accepted minion matches \"mail-*\"", "was moved"],
     )?;
 
-    let known = ["there is no master \"m9\"", &draining, &dead];
+    let known = ["master \"m9\" not found", &draining, &dead];
     check(test_cluster, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
 
     // A draining master is refused as the destination.
@@ -287,14 +287,14 @@ async fn check_move_refusals(
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     let remedy = format!("saltern cluster undrain {draining}");
-    let parts = [&*format!("master {draining} is draining"), &remedy];
+    let parts = [&*format!("master {draining}: it is draining"), &remedy];
     check(test_cluster, &["minion", "move", "minion-1", "--to", &draining], 1, &parts)?;
     let output = test_cluster.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", describe_output(&output));
 
     // So is a dead master.
     test_cluster.kill_master(number)?;
-    let down = format!("master {dead} does not answer");
+    let down = format!("master {dead}: it is unreachable");
     let is_down = |status: &ClusterStatus| {
         status.members.iter().any(|member| member.name == dead && !member.reachable)
     };
@@ -302,12 +302,7 @@ async fn check_move_refusals(
         .cluster
         .wait(others[0], "the dead master to be missed", "/v1/cluster/status", is_down)
         .await?;
-    check(
-        test_cluster,
-        &["minion", "move", "minion-1", "--to", &dead],
-        1,
-        &[&down, "leave --to away"],
-    )
+    check(test_cluster, &["minion", "move", "minion-1", "--to", &dead], 1, &[&down, "omit --to"])
 }
 
 /// Checks that `saltern minion list` shows each minion's master, connection time, round trip,

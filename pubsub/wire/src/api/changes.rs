@@ -72,7 +72,7 @@ pub struct StateSummary {
     pub cause: Option<ChangeCause>,
     /// The state's human-readable comment.
     pub comment: String,
-    /// Salt's mapping of changes.
+    /// The changes that the state made or would make, in the format of Salt's `changes`.
     pub changes: Value,
 }
 
@@ -98,7 +98,7 @@ impl StateStatus {
     /// Returns a short description of the status for operators.
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Unchanged => "as wanted",
+            Self::Unchanged => "unchanged",
             Self::Changed => "changed",
             Self::WouldChange => "would change",
             Self::MayRun => "may run",

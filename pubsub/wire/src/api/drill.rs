@@ -200,13 +200,13 @@ impl UndoList {
     }
 }
 
-/// A request from the coordinator of a drill (a fault-injection exercise) to one master. Every
-/// request identifies the drill by a random id that the coordinator chose.
+/// A request to one master from the coordinator, the process that runs a drill (a fault-injection
+/// exercise). Every request identifies the drill by a random id that the coordinator chose.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum DrillRequest {
-    /// Starts the drill on this master. The master takes part in no other drill while the lease
-    /// lasts.
+    /// Starts the drill on this master. The drill reserves the master for a limited time (the
+    /// lease), during which the master takes part in no other drill.
     Begin {
         /// The id of the drill.
         drill: String,
@@ -308,8 +308,8 @@ pub struct DrillView {
     /// the coordinator disappeared or the faults expired.
     #[serde(default)]
     pub auto_reverts: u64,
-    /// Pairs of a recent Raft log index and the hash of this master's replicated state at that
-    /// index, oldest first.
+    /// Pairs of a recent Raft log index and the hash of this master's cluster state at that index,
+    /// oldest first.
     #[serde(default)]
     pub checks: Vec<(u64, u64)>,
     /// The current value of the setting `drill_canary`.

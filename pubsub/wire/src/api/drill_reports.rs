@@ -30,8 +30,8 @@ pub struct ReportName(String);
 /// The error for a string that is not a valid [`ReportName`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} names no report: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' and '-', \
-     the first a letter or digit"
+    "invalid drill report name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, 0-9, '.', \
+     '_' and '-', starting with a letter or digit"
 )]
 pub struct ReportNameError(String);
 

@@ -51,26 +51,37 @@ impl ApiErrorCode {
     /// Returns general advice for the operator on how to fix an error of this category.
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Invalid => "correct the request: /v1/openapi.json says what is taken",
-            Self::Denied => {
-                "send a valid token (`saltern token create` makes one), \
-                 or ask on a master's unix socket"
+            Self::Invalid => {
+                "correct the request; /v1/openapi.json describes what the API \
+                              accepts"
             }
-            Self::Forbidden => "ask an admin for a token whose role and patterns allow this",
-            Self::NotFound => "list what exists, and use a name from that list",
-            Self::NoMatch => "name minions that are accepted: `saltern minion list` shows them",
+            Self::Denied => {
+                "send a valid API token (create one with `saltern token create`), or use a \
+                 master's Unix socket"
+            }
+            Self::Forbidden => {
+                "ask an admin for a token whose role and permissions allow this \
+                                request"
+            }
+            Self::NotFound => "check the name or id against the list of existing objects",
+            Self::NoMatch => {
+                "use a target that matches accepted minions; `saltern minion list` \
+                              shows them"
+            }
             Self::NoQuorum => {
-                "nothing was written: try again, or see with `saltern cluster status` which \
-                 masters are missing"
+                "nothing was written; try again, or run `saltern cluster status` to see which \
+                 masters are unreachable"
             }
             Self::Unknown => {
-                "repeat the request under the same saltern-request: it is not carried out twice"
+                "retry with the same request id in the saltern-request header; the request will \
+                 not be carried out twice"
             }
-            Self::Busy => {
-                "wait for the seconds in Retry-After and ask again, or ask another master"
+            Self::Busy => "retry after the time in the Retry-After header, or use another master",
+            Self::Conflict => {
+                "check the current state, and retry only if the request still \
+                               applies"
             }
-            Self::Conflict => "read the current state, and decide again",
-            Self::Internal => "see this master's log; another master may answer meanwhile",
+            Self::Internal => "check this master's log, and use another master in the meantime",
         }
     }
 
@@ -94,7 +105,7 @@ impl ApiErrorCode {
 pub struct ApiError {
     /// The category of the error.
     pub code: ApiErrorCode,
-    /// A description of the error that names the offending value and what would help.
+    /// A description of the error that names the offending value and, if possible, a fix.
     pub message: String,
     /// General advice for errors of this category. Older masters omit it.
     #[serde(default)]

@@ -58,7 +58,8 @@ pub struct PushOffer {
     pub ids: Vec<ObjectId>,
 }
 
-/// A master's response to a [`PushOffer`], listing the objects that the client must upload.
+/// A master's response to the first step of a push, listing the objects that the client must
+/// upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PushNeeds {
     /// The ids of the offered objects that this master does not have.

@@ -50,7 +50,7 @@ pub enum HistoryStepKind {
     Delivery,
     /// The minion accepted the job and wrote it to disk.
     Accepted,
-    /// The minion's result was committed.
+    /// The minion's result was stored by a majority of the masters.
     Committed,
     /// The job ended on the minion without a result.
     Ended,

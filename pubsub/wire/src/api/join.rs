@@ -59,7 +59,7 @@ impl crate::codec::Encoded for JoinToken {
     const KIND: u8 = 50;
 }
 
-/// The description that a new master gives of itself when it asks to join the cluster.
+/// The identity and addresses of a new master that requests to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Joiner {
@@ -138,7 +138,7 @@ pub struct JoinGrant {
     pub tls_certificate_pem: String,
     /// The new master's certificate for minion sessions.
     pub certificate: Signed<Certificate>,
-    /// The state secret, which encrypts the secret values in the replicated state, as 64
+    /// The cluster encryption key, which encrypts the secret values in the cluster state, as 64
     /// hexadecimal digits.
     pub state_secret: String,
     /// The master list, which already includes the new master.

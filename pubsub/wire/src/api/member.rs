@@ -128,18 +128,18 @@ pub struct TransferResponse {
     pub took_ms: u64,
 }
 
-/// The rotation status of the state secret, the key that encrypts all secret values in the
-/// replicated state. It reveals nothing about the secret itself.
+/// The rotation status of the cluster encryption key, which encrypts all secret values in the
+/// cluster state. It reveals nothing about the key itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SecretsView {
-    /// The number of the current state secret, which increases with each rotation.
+    /// The number of the current encryption key, which increases with each rotation.
     pub epoch: u64,
     /// The value that `epoch` will have once all requested rotations are done. It is greater than
     /// `epoch` while a rotation is in progress.
     pub wanted: u64,
-    /// The names of the masters that are known to have the current state secret.
+    /// The names of the masters that are known to have the current encryption key.
     pub holders: Vec<String>,
-    /// The names of the masters that are not known to have the current state secret yet. They
+    /// The names of the masters that are not known to have the current encryption key yet. They
     /// request it as soon as they are reachable.
     pub missing: Vec<String>,
     /// The masters that were reported for distributing an invalid share of the CA's key.

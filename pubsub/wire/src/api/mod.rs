@@ -80,7 +80,7 @@ pub struct Answer<T> {
     /// The cluster time at that log index.
     pub as_of: LogicalTime,
     /// The time since the master last had contact with a quorum, in milliseconds. Present only if
-    /// the master's lease has expired, which means that the response may be out of date.
+    /// the master has lost that contact, which means that the response may be out of date.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_ms: Option<u64>,
     /// The name of the responding master.
@@ -308,7 +308,7 @@ impl MissingMinion {
             None | Some(KeyState::Denied) => "no minion has this id",
             Some(KeyState::Pending) => "its key is not accepted yet",
             Some(KeyState::Rejected) => "its key is rejected",
-            Some(KeyState::Accepted) => "its key was accepted after the job was opened",
+            Some(KeyState::Accepted) => "its key was accepted after the job was submitted",
         };
         Self::new(minion, Progress::Unreachable, reason)
     }
@@ -342,8 +342,8 @@ pub struct JobView {
     pub coverage: Option<Coverage>,
 }
 
-/// A server-sent event about the progress of a running job. The event's name is the variant's name
-/// in snake case.
+/// A server-sent event about the progress of a running job. The event's name is `return`,
+/// `missing`, `batch` or `done`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "event")]
 pub enum JobEvent {
@@ -494,7 +494,7 @@ pub struct ClusterStatus {
     /// The number of jobs that are still waiting for a minion.
     pub jobs_open: u64,
     /// The generation and version of the responding master's master list. A higher pair means a
-    /// newer list.
+    /// newer list; the generation is compared first.
     pub master_list: (u64, u64),
     /// The cluster's feature level. It increases once every voter runs a version that supports the
     /// next level.

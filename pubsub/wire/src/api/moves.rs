@@ -29,13 +29,13 @@ pub const MOVE_WITHIN_MS: u64 = 10_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MoveRequest {
-    /// The minions to move, each with the name of the master that it should leave. At most 500
-    /// ([`MOVES_MAX`]).
+    /// The minions to move, each with the name of the master that it should leave. At most 500.
     pub minions: BTreeMap<MinionId, String>,
     /// The name or numeric id of the master to move to. If absent, each minion chooses a master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<String>,
-    /// Whether to ask the minions to move. If false, the response only reports their progress.
+    /// Whether to request that the minions move. If false, the response only reports their
+    /// progress.
     pub ask: bool,
 }
 

@@ -14,18 +14,18 @@ pub struct TokenRequest {
     pub name: String,
     /// The token's general level of access.
     pub role: Role,
-    /// For an operator, globs of the functions that it may run.
+    /// For the `operator` role, globs of the functions that the token may run.
     #[serde(default)]
     pub functions: Vec<String>,
-    /// For an operator, the functions that it may run only with certain arguments.
+    /// For the `operator` role, the functions that the token may run only with certain arguments.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<CallPattern>,
     /// Globs of minion ids. An operator may run jobs on and read data of the matching minions only.
     /// A viewer may read data of the matching minions, or of all minions if the list is empty.
     #[serde(default)]
     pub targets: Vec<String>,
-    /// For an operator, the environments that it may push to, such as `files/base` or
-    /// `pillar/dev-*`. A leading `+` also allows force pushes.
+    /// For the `operator` role, the environments that the token may push to, such as `files/base`
+    /// or `pillar/dev-*`. A leading `+` also allows force pushes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub push: Vec<String>,
     /// The lifetime of the token, in milliseconds. At most 366 days.
@@ -56,8 +56,7 @@ impl TokenRequest {
 pub struct ClientToken {
     /// The token's public id.
     pub id: TokenId,
-    /// The public key derived from the token ([`crate::access::ApiToken::public_key`]), as 64
-    /// hexadecimal digits.
+    /// The public key derived from the token, as 64 hexadecimal digits.
     pub public_key: PublicKey,
 }
 
@@ -82,7 +81,7 @@ pub struct WhoAmI {
     #[serde(flatten)]
     pub grant: Grant,
     /// The id of the token that the caller presented. Absent for a local user of the master's
-    /// machine and for the master's bootstrap token.
+    /// machine and for the token in the master's `api_token_file`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
     /// The cluster time at which the token expires.

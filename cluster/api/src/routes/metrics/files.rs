@@ -29,8 +29,12 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         resets.get_or_create(&label).inc_by(stats.resets);
     }
 
-    registry.register("files_revisions", "The number of revisions that jobs can use, across all \
-                                 environments. The label `tree` is `files` or `pillar`", usable);
+    registry.register(
+        "files_revisions",
+        "The number of revisions that jobs can use, across all \
+                                 environments. The label `tree` is `files` or `pillar`",
+        usable,
+    );
     registry.register(
         "files_revisions_missing",
         "The number of revisions that jobs can use but that are missing on this master. The label \
@@ -46,7 +50,11 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         fetched,
     );
 
-    registry.register("files_resets", "The number of times that this master has discarded its git \
+    registry.register(
+        "files_resets",
+        "The number of times that this master has discarded its git \
                                  repository because it was corrupt. The label `tree` is `files` \
-                                 or `pillar`", resets);
+                                 or `pillar`",
+        resets,
+    );
 }

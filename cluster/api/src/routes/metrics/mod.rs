@@ -166,8 +166,13 @@ fn register_raft(registry: &mut Registry, api: &Api) {
         "Whether this master is the Raft leader (1) or not (0)",
         u64::from(leads),
     );
-    register_gauge(registry, "raft_term", "The current Raft term on this master. It increases with every \
-                                 leader election", quorum.term);
+    register_gauge(
+        registry,
+        "raft_term",
+        "The current Raft term on this master. It increases with every \
+                                 leader election",
+        quorum.term,
+    );
     register_gauge(
         registry,
         "raft_last_log_index",
@@ -207,7 +212,12 @@ fn register_raft(registry: &mut Registry, api: &Api) {
 
     // The membership.
     let voters = status.members.iter().filter(|member| member.voter).count();
-    register_gauge(registry, "raft_voters", "The number of voting masters in the cluster", voters as u64);
+    register_gauge(
+        registry,
+        "raft_voters",
+        "The number of voting masters in the cluster",
+        voters as u64,
+    );
 
     register_gauge(
         registry,
@@ -256,7 +266,12 @@ fn register_raft(registry: &mut Registry, api: &Api) {
 /// Registers the metrics of minions, keys, jobs and presence.
 fn register_fleet(registry: &mut Registry, api: &Api) {
     let counts = api.consensus.tables().counts();
-    register_gauge(registry, "minions_accepted", "The number of minions in the cluster whose key is accepted", counts.accepted);
+    register_gauge(
+        registry,
+        "minions_accepted",
+        "The number of minions in the cluster whose key is accepted",
+        counts.accepted,
+    );
 
     register_gauge(
         registry,
@@ -288,7 +303,12 @@ fn register_fleet(registry: &mut Registry, api: &Api) {
     );
 
     let own_sessions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
-    register_gauge(registry, "sessions", "The number of accepted minions that are connected to this master", own_sessions);
+    register_gauge(
+        registry,
+        "sessions",
+        "The number of accepted minions that are connected to this master",
+        own_sessions,
+    );
 
     let coverage = api.presence.coverage();
     register_gauge(
@@ -343,8 +363,12 @@ fn register_disk_space(registry: &mut Registry, api: &Api) {
 fn register_process(registry: &mut Registry) {
     let version: Family<VersionLabel, Gauge> = Family::default();
     version.get_or_create(&VersionLabel { version: env!("CARGO_PKG_VERSION") }).set(1);
-    registry.register("build_info", "The version of this master, in the label `version`. The value is \
-                                 always 1", version);
+    registry.register(
+        "build_info",
+        "The version of this master, in the label `version`. The value is \
+                                 always 1",
+        version,
+    );
 
     if let Ok(memory) = Process::myself().and_then(|process| process.statm()) {
         let gauge = gauge(memory.resident.saturating_mul(procfs::page_size()));

@@ -78,7 +78,7 @@ async fn a_lagging_master_is_reported_and_not_counted(
         test_cluster,
         2,
         &save,
-        "lacks revisions of files that belong into a backup",
+        "cannot create a backup: this master is missing file revisions",
     )
     .await?;
     ensure!(

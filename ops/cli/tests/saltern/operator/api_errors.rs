@@ -59,67 +59,67 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/audit?limit=0",
             &[],
             no_body(),
-            (INVALID, "invalid", "a page of 0 entries: ask for 1 to"),
+            (INVALID, "invalid", "invalid limit 0; request 1 to"),
         ),
         (
             "GET /v1/audit?before=3&after=2",
             &[],
             no_body(),
-            (INVALID, "invalid", "`before` goes back and `after` goes on"),
+            (INVALID, "invalid", "cannot combine `before` and `after`"),
         ),
         (
             "GET /v1/audit?limit=many",
             &[],
             no_body(),
-            (INVALID, "invalid", "the query is not what it should be: "),
+            (INVALID, "invalid", "invalid query string: "),
         ),
         (
             "GET /v1/jobs?limit=5000",
             &[],
             no_body(),
-            (INVALID, "invalid", "a page of 5000 jobs: ask for 1 to"),
+            (INVALID, "invalid", "invalid limit 5000; request 1 to"),
         ),
         (
             "GET /v1/keys",
             &["saltern-deadline-ms: soon"],
             no_body(),
-            (INVALID, "invalid", "give milliseconds, at least 1"),
+            (INVALID, "invalid", "specify a number of milliseconds, at least 1"),
         ),
         (
             "GET /v1/keys?revision=99999999",
             &["saltern-deadline-ms: 200"],
             no_body(),
-            (429, "busy", "not 99999999, and waited"),
+            (429, "busy", "did not reach the requested log index 99999999 within"),
         ),
         (
             "GET /v1/keys",
             &["authorization: Basic eDp5"],
             no_body(),
-            (401, "denied", "Authorization is not `Bearer TOKEN`"),
+            (401, "denied", "invalid Authorization header; use the form"),
         ),
         (
             "GET /v1/keys",
             &["authorization: Bearer abc"],
             no_body(),
-            (401, "denied", "the bearer token is wrong: use one of"),
+            (401, "denied", "invalid API token; use a token from"),
         ),
         (
             "GET /v1/minions/minion-9",
             &[],
             no_body(),
-            (404, "not_found", "there is no minion minion-9"),
+            (404, "not_found", "minion minion-9 not found"),
         ),
         (
             "GET /v1/jobs/20260101000000000000",
             &[],
             no_body(),
-            (404, "not_found", "it was never opened, or its record has been"),
+            (404, "not_found", "not found on this master; check the id with"),
         ),
         (
             "GET /v1/nothing",
             &[],
             no_body(),
-            (404, "not_found", "there is no GET /v1/nothing in this API"),
+            (404, "not_found", "API route GET /v1/nothing not found"),
         ),
         (
             "GET /v1/events?from=yesterday",
@@ -131,14 +131,9 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/events?from=99999999.0",
             &[],
             no_body(),
-            (429, "busy", "and the stream is to go on behind 99999999"),
+            (429, "busy", "cannot resume the event stream after log index 99999999"),
         ),
-        (
-            "POST /v1/jobs",
-            &[],
-            "[]".into(),
-            (INVALID, "invalid", "the body is not what it should be: "),
-        ),
+        ("POST /v1/jobs", &[], "[]".into(), (INVALID, "invalid", "invalid JSON request body: ")),
         (
             "POST /v1/jobs",
             &["saltern-request: 12"],
@@ -179,7 +174,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/keys/accept",
             &[],
             key_selection_body("fingerprint", "xyz"),
-            (INVALID, "invalid", "names no key: give at least"),
+            (INVALID, "invalid", "invalid key fingerprint \"xyz\"; specify at least"),
         ),
         (
             "POST /v1/keys/accept",
@@ -191,7 +186,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/keys/reject",
             &[],
             key_selection_body("glob", "minion-1"),
-            (409, "conflict", "; include decided keys to change that"),
+            (409, "conflict", "; pass --include-decided (`include_decided` in the API)"),
         ),
         (
             "PUT /v1/config/timing",
@@ -221,7 +216,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "DELETE /v1/tokens/absent",
             &[],
             no_body(),
-            (404, "not_found", "there is no token \"absent\": `saltern token list`"),
+            (404, "not_found", "API token \"absent\" not found; run `saltern token list`"),
         ),
         (
             "POST /v1/cluster/join-token",
@@ -233,25 +228,25 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/drills/x",
             &[],
             "[]".into(),
-            (INVALID, "invalid", "a report is a JSON object, this is none: send what"),
+            (INVALID, "invalid", "invalid drill report: expected a JSON object"),
         ),
         (
             "POST /v1/drill",
             &[],
             format!(r#"{{"action": "begin", "drill": "x", "title": "{title}", "lease_ms": 1}}"#),
-            (401, "denied", "this cluster allows no drills: `saltern config set"),
+            (401, "denied", "drills are disabled in this cluster; enable them with"),
         ),
         (
             "POST /v1/moves",
             &[],
             move_body(501),
-            (INVALID, "invalid", "501 minions are too many at once: at most"),
+            (INVALID, "invalid", "cannot move 501 minions in one request"),
         ),
         (
             "POST /v1/moves",
             &[],
             move_body(1),
-            (404, "not_found", "there is no master \"m9\"; there are"),
+            (404, "not_found", "master \"m9\" not found; the masters are"),
         ),
         (
             "POST /v1/cluster/members",
@@ -294,7 +289,12 @@ pub fn check_error_messages(env: &OperatorCluster, jid: &str) -> anyhow::Result<
     let pattern = format!("GET /v1/audit?action={}", "a".repeat(300));
     expect_error(
         env,
-        (&pattern, &[], String::new(), (400, "invalid", "the pattern of an action has 300 bytes")),
+        (
+            &pattern,
+            &[],
+            String::new(),
+            (400, "invalid", "the audit action pattern is 300 bytes long"),
+        ),
     )?;
     check_request_id_reuse(env)?;
     check_port_conflicts(env)
@@ -347,7 +347,7 @@ fn check_port_conflicts(env: &OperatorCluster) -> anyhow::Result<()> {
     let free_port =
         std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
     for (api_port, hint) in [
-        (fleet.ports().api, "; choose another api_port or interface"),
+        (fleet.ports().api, "; change api_port or interface"),
         (free_port, "; is another master running, or the port used by another program?"),
     ] {
         // Bootstrap a data directory for the new master.
@@ -388,7 +388,7 @@ fn check_request_id_reuse(env: &OperatorCluster) -> anyhow::Result<()> {
     ensure!(status == 200, "{body}");
 
     let secret_lost =
-        (409, "conflict", "this request made the token \"once\" before, and its secret is lost");
+        (409, "conflict", "already created token \"once\", and its secret cannot be shown again");
     expect_error(env, ("POST /v1/tokens", &id, token_body("once", 60_000, ""), secret_lost))?;
     let different_request =
         (409, "conflict", "this request id was already used for a different request");

@@ -470,7 +470,7 @@ fn check_job_history_of_offline_minion(env: &mut OperatorCluster) -> anyhow::Res
     let not_targeted = env.saltern(&["job", "why", &jid, "minion-1"])?;
     assert_eq!(not_targeted.status.code(), Some(2), "{}", describe_output(&not_targeted));
     assert!(
-        describe_output(&not_targeted).contains("was not among the targets"),
+        describe_output(&not_targeted).contains("does not target minion"),
         "{}",
         describe_output(&not_targeted)
     );
