@@ -46,8 +46,8 @@ struct SelectionOutcome {
 /// The error for a value of `tcp_congestion` that is not a valid algorithm name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a congestion control algorithm: write a name such as bbr or cubic, \
-     or system for the kernel's default"
+    "invalid congestion control algorithm {0:?}; use a name such as bbr or cubic, or system for \
+     the kernel's default"
 )]
 pub struct InvalidAlgorithm(String);
 
@@ -68,7 +68,8 @@ impl Congestion {
             && let Some(refusal) = &outcome.refusal
         {
             tracing::warn!(
-                "{refusal}. Connections use the system's default, which may be slow on lossy links"
+                "{refusal} (until then, connections use the system's default, which may be slow \
+                 on lossy links)"
             );
             outcome.logged = true;
         }
@@ -94,13 +95,14 @@ impl Congestion {
 #[expect(clippy::wildcard_enum_match_arm, reason = "only two kinds of I/O error have a remedy")]
 fn describe_refusal(algorithm: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
-        ErrorKind::NotFound => format!("its module is not loaded; run `modprobe tcp_{algorithm}`"),
-        ErrorKind::PermissionDenied => "add it to net.ipv4.tcp_allowed_congestion_control, \
-                                        and remove any `congctl lock` from the route"
+        ErrorKind::NotFound => format!("its kernel module is not loaded; run `modprobe tcp_{algorithm}`"),
+        ErrorKind::PermissionDenied => "permission denied; add it to \
+                                 net.ipv4.tcp_allowed_congestion_control, and remove any `congctl \
+                                 lock` from the route"
             .into(),
         _ => error.to_string(),
     };
-    format!("the kernel refuses tcp_congestion {algorithm}: {cause}")
+    format!("cannot use tcp_congestion {algorithm}: {cause}")
 }
 
 impl Default for Congestion {

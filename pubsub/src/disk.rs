@@ -57,7 +57,7 @@ impl Disk for SystemDisk {
         file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(with_path(path))?;
         if bytes.len() as u64 > bytes_max {
             let cause =
-                format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
+                format!("{}: the file exceeds the limit of {bytes_max} bytes", path.display());
             return Err(Error::new(ErrorKind::FileTooLarge, cause));
         }
         Ok(Some(bytes))

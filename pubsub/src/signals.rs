@@ -123,8 +123,8 @@ pub fn log_user_signals() -> io::Result<()> {
 fn log_threads() {
     let pid = std::process::id();
     tracing::warn!(
-        "received SIGUSR1; the threads of this process follow. \
-         For their stacks, run `eu-stack -p {pid}`"
+        "received SIGUSR1; listing the threads of this process (for stack traces, run `eu-stack \
+         -p {pid}`)"
     );
 
     let threads = match std::fs::read_dir("/proc/self/task") {

@@ -170,7 +170,8 @@ impl Subscriber {
                 master = %self.opener.master(),
                 %error,
                 total,
-                "a fan-out frame was refused"
+                "discarded a broadcast message from the master; no action is needed unless this \
+                 repeats"
             );
         }
     }

@@ -73,7 +73,7 @@ fn tcp_congestion_is_bbr_unless_it_names_another_algorithm() {
     assert_eq!(congestion("id: m1\n").ok(), "bbr".parse().ok());
     assert_eq!(congestion("id: m1\ntcp_congestion: system\n").ok(), "system".parse().ok());
     let error = congestion("id: m1\ntcp_congestion: BBR 2\n").expect_err("no name").to_string();
-    assert!(error.contains("is not a congestion control algorithm"), "{error}");
+    assert!(error.contains("invalid congestion control algorithm"), "{error}");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn errors_name_file_line_and_remedy_in_one_line() {
         ("interface: localhost\n", 1, "\"localhost\" is not an IP address to listen on"),
         ("id: m1\nadvertise: host:80\n", 2, "has a port"),
         ("id: m1\nmesh_advertise: host:0\n", 2, "has port 0"),
-        ("id: m1\nmesh_advertise: 'a host'\n", 2, "the host is no name"),
+        ("id: m1\nmesh_advertise: 'a host'\n", 2, "the host is not a valid name"),
         ("id: m1\npublish_port: 70000\n", 2, "70000 is not a port"),
         ("publish_port: 0\n", 1, "0 is not a port"),
         ("id: Not A Name\n", 1, "is not a name"),
@@ -258,7 +258,7 @@ fn all_unsupported_salt_keys_are_reported_with_advice() {
     );
     let text = read.expect_err("unsupported Salt keys are refused").to_string();
     let expect = [
-        "master.yaml:1: `worker_threads` is a key of Salt",
+        "master.yaml:1: `worker_threads` is a Salt option",
         "master.yaml:3: `publisher_acl`",
         "saltern token create",
     ];

@@ -48,11 +48,11 @@ fn an_invalid_configuration_exits_with_78_and_one_error_line() {
     // Each configuration has one mistake. The exit code 78 is `EX_CONFIG`.
     for (yaml, expect) in [
         (format!("{valid}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
-        (valid.replace("localhost", "'a b'"), "\"a b\" is not an address"),
+        (valid.replace("localhost", "'a b'"), "invalid address \"a b\""),
         (valid.replace("master: localhost\n", ""), "no master is configured"),
         (valid.replace("ca_fingerprint", "#"), "ca_fingerprint is not set"),
         (valid.replace(PIN, "abc"), "64 hexadecimal digits"),
-        (valid.replace("id: a", "id: A"), "\"A\" is not a minion id"),
+        (valid.replace("id: a", "id: A"), "invalid minion id \"A\""),
         (format!("{valid}log_level: 'a=b=c'\n"), "log_level"),
     ] {
         let output = run_with_config(root.path(), &yaml, &["run"]);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigLoadError {
     /// A file or the drop-in directory cannot be read.
-    #[error("{path}: {cause}")]
+    #[error("cannot read {path}: {cause}")]
     Read {
         /// The file or directory.
         path: PathBuf,
@@ -16,7 +16,8 @@ pub enum ConfigLoadError {
     },
 
     /// A file is too long to be a configuration file.
-    #[error("{path}: the file is longer than {limit} bytes; is it a configuration file?")]
+    #[error("{path} exceeds the limit of {limit} bytes for a configuration file; check that it is \
+             the right file")]
     TooLong {
         /// The file.
         path: PathBuf,
@@ -67,11 +68,11 @@ pub enum TextValueError {
     UnknownKey(String),
 
     /// A value that is not a non-negative integer, for a setting that needs one.
-    #[error("{0:?} is not a whole number")]
+    #[error("invalid value {0:?}: expected a non-negative integer")]
     NotInteger(String),
 
     /// A value other than `true` or `false`, for a boolean setting.
-    #[error("{0:?} is neither true nor false")]
+    #[error("invalid value {0:?}: expected true or false")]
     NotBoolean(String),
 
     /// An attempt to set a list or mapping, which only a configuration file can do.

@@ -97,7 +97,7 @@ fn unknown_keys_of_all_files_are_reported_together() {
     assert_eq!(message.lines().count(), 3, "{message}");
     for expected in [
         "server.yaml:2: unknown key `verbos`; did you mean `verbose`?",
-        "server.yaml:3: `pki_dir` is a key of Salt that Saltern does not use",
+        "server.yaml:3: `pki_dir` is a Salt option that Saltern does not use",
         "10.yaml:1: unknown key `something_else`; the valid keys are name, port, verbose, aliases",
     ] {
         assert!(message.contains(expected), "{message}");
@@ -123,9 +123,9 @@ fn empty_reserved_and_foreign_variables_are_skipped() {
 #[test]
 fn an_invalid_variable_is_named_with_its_problem() {
     for (name, text, expected) in [
-        ("SERVER_PORT", "many", "\"many\" is not a whole number"),
+        ("SERVER_PORT", "many", "\"many\": expected a non-negative integer"),
         ("SERVER_PORT", "70000", "70000"),
-        ("SERVER_VERBOSE", "yes", "\"yes\" is neither true nor false"),
+        ("SERVER_VERBOSE", "yes", "\"yes\": expected true or false"),
         ("SERVER_ALIASES", "a", "this key can only be set in a configuration file"),
         ("SERVER_VERBOS", "true", "did you mean `verbose`?"),
     ] {
@@ -140,5 +140,5 @@ fn an_invalid_variable_is_named_with_its_problem() {
 fn an_invalid_flag_is_named_with_its_problem() {
     let error = read_flags::<ServerKeys>(&[("port", "many")]).expect_err("not a number");
 
-    assert_eq!(error.to_string(), "--port: \"many\" is not a whole number");
+    assert_eq!(error.to_string(), "--port: invalid value \"many\": expected a non-negative integer");
 }

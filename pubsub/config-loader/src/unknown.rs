@@ -16,58 +16,64 @@ const SALT_KEYS: &[(&str, &str)] = &[
         "master_type master_alive_interval master_shuffle random_master master_failback* \
          master_tries retry_dns* recon_* random_*_delay acceptance_wait_time* auth_tries \
          auth_timeout auth_safemode rejected_retry return_retry_*",
-        "remove it: minions choose a master, fail over and try again by themselves",
+        "remove it, because minions choose a master, fail over and retry automatically",
     ),
-    ("master_port", "write the port behind the host in `master`, as HOST:PORT"),
+    ("master_port", "specify the port in `master` instead, as HOST:PORT"),
     (
         "master_finger verify_master_* master_sign_* always_verify_signature",
-        "minions pin the cluster by `ca_fingerprint`",
+        "set `ca_fingerprint` on minions instead, to verify the masters",
     ),
-    ("pki_dir cachedir sock_dir root_dir pidfile", "all state is kept under `data_dir`"),
-    ("user sudo_user", "set `User=` in the systemd unit"),
+    ("pki_dir cachedir sock_dir root_dir pidfile", "use `data_dir` instead, which holds all persistent data"),
+    ("user sudo_user", "set `User=` in the systemd unit instead"),
     (
         "log_file log_level_logfile log_fmt_* log_datefmt* log_granular_levels",
-        "the log goes to standard error: see `log_level` and `log_format`",
+        "remove it, because the log goes to standard error (configure it with `log_level` and \
+         `log_format`)",
     ),
-    ("ping_interval", "minions have `ping_interval_ms`"),
-    ("process_count_max", "minions have `jobs_running_max`"),
+    ("ping_interval", "use `ping_interval_ms` on minions instead"),
+    ("process_count_max", "use `jobs_running_max` on minions instead"),
     (
         "autosign_grains_dir autosign_file",
-        "use `saltern enrolment autosign` or `saltern enrolment token`",
+        "use `saltern enrolment autosign` or `saltern enrolment token` instead",
     ),
     (
         "pillar_cache* gpg_cache*",
-        "remove it: masters keep a pillar until something changes that it has read",
+        "remove it, because masters cache each pillar automatically until one of its inputs \
+         changes",
     ),
     (
         "decrypt_pillar* gpg_decrypt_must_succeed",
-        "masters have `renderer: jinja|yaml|gpg`, and decrypting always has to succeed",
+        "set `renderer: jinja|yaml|gpg` on masters instead (a failed decryption is always an \
+         error)",
     ),
-    ("keep_jobs", "masters have `keep_jobs_seconds`"),
-    ("publisher_acl* external_auth client_acl*", "make tokens with `saltern token create`"),
+    ("keep_jobs", "use `keep_jobs_seconds` on masters instead"),
+    ("publisher_acl* external_auth client_acl*", "grant access with `saltern token create` instead"),
     (
         "job_cache master_job_cache ext_job_cache cache_jobs return event_return*",
-        "remove it: the cluster keeps jobs and returns",
+        "remove it, because the cluster always stores jobs and returns",
     ),
-    ("cluster_* syndic_* order_masters", "masters form a cluster by `saltern-master join`"),
+    ("cluster_* syndic_* order_masters", "remove it, and add masters to the cluster with `saltern-master \
+                                 join`"),
     (
         "include default_include",
-        "remove it: the files of the `.d` directory beside this one are read",
+        "remove it, and put additional files in the `.d` directory next to this file",
     ),
     (
         "file_* fileserver_* gitfs_* git_pillar_*",
-        "files.md lists the keys for directories and remotes",
+        "for the supported file server and git keys, see reference/configuration.md in the \
+         documentation",
     ),
     (
         "pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
          schedule beacons reactor* engines nodegroups",
-        "remove it: this version has no schedules or reactors; states.md lists the keys for states",
+        "remove it (this version has no schedules or reactors); for the supported state and \
+         pillar keys, see reference/configuration.md in the documentation",
     ),
     (
         "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env \
          minion_id_caching grains_cache* mine_enabled minion_data_cache presence_events \
          gather_job_timeout",
-        "remove it: Saltern needs no such setting",
+        "remove it, because it has no equivalent and none is needed",
     ),
 ];
 
@@ -101,7 +107,7 @@ pub(crate) fn explain<S: Schema>(key: &str) -> String {
     // A quoted YAML key may contain line breaks.
     let shown = key.escape_debug();
     if let Some(advice) = advice_on_salt_key(key) {
-        return format!("`{shown}` is a key of Salt that Saltern does not use; {advice}");
+        return format!("`{shown}` is a Salt option that Saltern does not use; {advice}");
     }
 
     let names: Vec<&str> = S::keys().map(|known| known.name).collect();

@@ -33,7 +33,7 @@ pub enum SessionError {
     Transport(#[from] TransportError),
     /// The master is busy and assigned the minion a later time slot. This is not a failure: the
     /// minion is served if it reconnects at that time.
-    #[error("{peer} has a queue: to come again in {} ms", slot.wait_ms)]
+    #[error("master {peer} is busy and queued this minion; reconnecting in {} ms", slot.wait_ms)]
     Slot {
         /// The peer's address.
         peer: String,
@@ -41,7 +41,7 @@ pub enum SessionError {
         slot: Slot,
     },
     /// This side rejected the handshake.
-    #[error("session with {peer}: {source}")]
+    #[error("handshake with {peer} failed: {source}")]
     Handshake {
         /// The peer's address.
         peer: String,
@@ -50,7 +50,7 @@ pub enum SessionError {
     },
     /// Encryption or decryption failed, for example because a message was modified, replayed or
     /// reordered in transit.
-    #[error("session with {peer}: {source}")]
+    #[error("session with {peer} failed: {source}")]
     Cipher {
         /// The peer's address.
         peer: String,
@@ -58,7 +58,7 @@ pub enum SessionError {
         source: CipherError,
     },
     /// The authenticated peer sent bytes that do not decode as a message.
-    #[error("session with {peer}: {source}")]
+    #[error("received an invalid message from {peer}: {source}")]
     Codec {
         /// The peer's address.
         peer: String,
@@ -66,7 +66,7 @@ pub enum SessionError {
         source: CodecError,
     },
     /// The peer sent a malformed chunk of a message.
-    #[error("session with {peer}: {cause}")]
+    #[error("received an invalid message from {peer}: {cause}")]
     Chunks {
         /// The peer's address.
         peer: String,
@@ -75,7 +75,7 @@ pub enum SessionError {
     },
     /// The message exceeds the size limit of a session. If this happens on sending, nothing was
     /// sent.
-    #[error("a message for {peer} has {len} bytes, the limit is {max}")]
+    #[error("a message of {len} bytes in the session with {peer} exceeds the limit of {max} bytes")]
     Large {
         /// The peer's address.
         peer: String,
@@ -86,7 +86,8 @@ pub enum SessionError {
     },
     /// An earlier send was cancelled or failed partway through a message, so no further message can
     /// be sent.
-    #[error("the session with {peer} ended when a send was given up half way")]
+    #[error("the session with {peer} is no longer usable because an earlier message was only \
+             partly sent")]
     SendInterrupted {
         /// The peer's address.
         peer: String,
@@ -258,7 +259,7 @@ impl<T: Encoded> MessageReceiver<T> {
     fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
         let malformed = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
         let (flag, chunk) =
-            plaintext.split_first().ok_or_else(|| malformed("a chunk without a flag"))?;
+            plaintext.split_first().ok_or_else(|| malformed("a chunk has no continuation flag"))?;
         let len = self.partial_message.len() + chunk.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
@@ -267,14 +268,14 @@ impl<T: Encoded> MessageReceiver<T> {
 
         match *flag {
             MORE if chunk.is_empty() => {
-                return Err(malformed("an empty chunk that says more follows"));
+                return Err(malformed("a chunk other than the last is empty"));
             }
             MORE => {
                 self.partial_message.extend_from_slice(chunk);
                 return Ok(None);
             }
             LAST => {}
-            _ => return Err(malformed("a chunk whose flag is neither 0 nor 1")),
+            _ => return Err(malformed("a chunk's continuation flag is neither 0 nor 1")),
         }
 
         // A message that fits in one chunk is decoded without copying it.

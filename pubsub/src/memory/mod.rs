@@ -199,7 +199,7 @@ fn check_message_size(
     if len <= max {
         return Ok(());
     }
-    let cause = format!("a message of {len} bytes, the limit is {max}");
+    let cause = format!("a message of {len} bytes exceeds the limit of {max} bytes");
     Err(saltern_wire::io::TransportError::Protocol { peer: peer.to_owned(), cause })
 }
 

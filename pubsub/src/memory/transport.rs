@@ -111,8 +111,8 @@ struct ConnectionEnd {
 
 impl Drop for ConnectionEnd {
     fn drop(&mut self) {
-        self.outgoing.close("the other side closed it");
-        self.incoming.abandon("the other side closed it");
+        self.outgoing.close("the peer closed the connection");
+        self.incoming.abandon("the peer closed the connection");
     }
 }
 
@@ -162,7 +162,7 @@ impl Listener for MemoryListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
         let gone = || TransportError::Closed {
             peer: format_endpoint(&self.endpoint),
-            cause: "the listener is gone".into(),
+            cause: "the listener has shut down".into(),
         };
         self.links.recv().await.ok_or_else(gone)
     }
@@ -220,7 +220,7 @@ impl Fanout for MemoryFanout {
         for pipe in self.subscriber_pipes() {
             match pipe.try_send(frame.clone()) {
                 TrySendOutcome::Queued | TrySendOutcome::Closed(_) => {}
-                TrySendOutcome::Full(_) => pipe.reset("it did not drain its queue"),
+                TrySendOutcome::Full(_) => pipe.reset("the subscriber read too slowly and its queue filled up"),
             }
         }
     }
@@ -246,7 +246,7 @@ impl Fanout for MemoryFanout {
                 let revoked: Vec<(Capability, Arc<Pipe>)> = revoked;
                 revoked.into_iter().map(|(_, pipe)| pipe).collect()
             },
-            "its capability was revoked",
+            "the subscription was revoked",
         );
     }
 
@@ -264,7 +264,7 @@ impl Drop for MemoryFanout {
         let pipes = self.subscriber_pipes();
         self.network.state.lock().fanouts.remove(&self.endpoint);
         for pipe in pipes {
-            pipe.close("the fan-out closed");
+            pipe.close("the publisher has shut down");
         }
         self.network.changed.notify_waiters();
     }
@@ -286,7 +286,7 @@ impl LinkReceiver for MemorySubscription {
 
 impl Drop for MemorySubscription {
     fn drop(&mut self) {
-        self.pipe.abandon("the subscriber left");
+        self.pipe.abandon("the subscriber disconnected");
     }
 }
 
@@ -326,7 +326,7 @@ impl Transport for MemoryTransport {
         let fanout =
             state.fanouts.get_mut(&endpoint).ok_or_else(|| closed("connection refused"))?;
         if !fanout.admitted.remove(&capability) {
-            return Err(closed("the capability is unknown or used"));
+            return Err(closed("the one-time subscription token is unknown or already used"));
         }
 
         fanout.subscribers.push((capability, pipe.clone()));

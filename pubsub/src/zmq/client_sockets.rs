@@ -142,7 +142,8 @@ async fn receive_loop(
         match message {
             Ok(message) => close_guard.inboxes.deliver(&message.into_vec()),
             Err(error) => {
-                tracing::error!(%error, "a socket failed");
+                tracing::error!(%error, "cannot receive from an internal ZeroMQ socket; closing the \
+                                 connections to masters that use it");
                 return;
             }
         }
@@ -165,7 +166,8 @@ impl DealerSendQueue {
             let _close_on_exit = mux_closed.drop_guard();
             while let Some(message) = waiting.recv().await {
                 if let Err(error) = socket.send(message).await {
-                    tracing::debug!(%error, "the session socket takes nothing more");
+                    tracing::debug!(%error, "cannot send to the internal ZeroMQ session socket; closing its \
+                                 connections");
                     return;
                 }
             }

@@ -39,10 +39,10 @@ const COMMAND: u8 = 4;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The first 64 bytes are not a supported ZMTP greeting.
-    #[error("its greeting {0}")]
+    #[error("the peer's greeting {0}")]
     Greeting(&'static str),
     /// A frame announces more bytes than are allowed at this point.
-    #[error("a frame of {len} bytes, the limit here is {max}")]
+    #[error("a ZeroMQ frame of {len} bytes exceeds the limit of {max} bytes")]
     Large {
         /// The announced length, in bytes.
         len: u64,
@@ -50,13 +50,14 @@ pub enum FrameError {
         max: usize,
     },
     /// A frame has reserved flags or an invalid combination of flags.
-    #[error("frame flags {0:#04x}")]
+    #[error("invalid ZeroMQ frame flags {0:#04x}")]
     Flags(u8),
     /// The READY command is malformed or missing.
-    #[error("its READY command {0}")]
+    #[error("the peer's ZeroMQ READY command {0}")]
     Ready(&'static str),
     /// The READY command names the wrong socket type for this connection.
-    #[error("it is a {found:?} socket, {expected} belongs here")]
+    #[error("the peer is a ZeroMQ {found:?} socket, but {expected} was expected; check that it \
+             uses the right port")]
     SocketType {
         /// The socket type that the peer announced.
         found: String,
@@ -64,17 +65,17 @@ pub enum FrameError {
         expected: &'static str,
     },
     /// The READY command carries a peer identity. Peers may not choose their own identity.
-    #[error("it asks for a peer identity")]
+    #[error("the peer requested its own ZeroMQ identity, which is not allowed")]
     Identity,
     /// The peer sent a command, such as a heartbeat, where a message was expected.
-    #[error("a command after the handshake")]
+    #[error("the peer sent an unexpected ZeroMQ command after the handshake")]
     Command,
     /// The peer sent a message of several frames. Saltern's messages have exactly one.
-    #[error("a message of several frames")]
+    #[error("the peer sent a multipart ZeroMQ message, which Saltern does not use")]
     Multipart,
     /// A subscriber's first message does not contain a capability, the one-time token that allows
     /// it to subscribe.
-    #[error("a first message that is no capability")]
+    #[error("the subscriber's first message is not a subscription token")]
     Subscription,
 }
 
@@ -91,13 +92,13 @@ pub(super) fn greeting() -> [u8; GREETING_BYTES] {
 /// Checks that the peer's greeting announces ZMTP 3 or later with the NULL mechanism.
 pub(super) fn check_greeting(bytes: &[u8; GREETING_BYTES]) -> Result<(), FrameError> {
     if bytes[0] != 0xff || bytes[9] != 0x7f {
-        return Err(FrameError::Greeting("is not one of ZMTP"));
+        return Err(FrameError::Greeting("is not ZeroMQ's protocol (ZMTP)"));
     }
     if bytes[10] < 3 {
-        return Err(FrameError::Greeting("is of ZMTP 2 or older"));
+        return Err(FrameError::Greeting("is for ZeroMQ protocol version 2 or older, which is not supported"));
     }
     if &bytes[12..16] != b"NULL" || bytes[16..32].iter().any(|byte| *byte != 0) {
-        return Err(FrameError::Greeting("asks for another mechanism than NULL"));
+        return Err(FrameError::Greeting("requests a ZeroMQ security mechanism other than NULL"));
     }
     Ok(())
 }
@@ -134,12 +135,12 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
 
     // A ZMTP command begins with the length of its name, and the name.
     let mut rest =
-        frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has another name"))?;
+        frame.body().strip_prefix(b"\x05READY").ok_or(FrameError::Ready("has the wrong name"))?;
     let mut socket_type = None;
 
     // Each property is a 1-byte name length, the name, a 4-byte value length and the value.
     while let Some((name_len, after)) = rest.split_first() {
-        let truncated = FrameError::Ready("is torn");
+        let truncated = FrameError::Ready("is truncated");
         let (name, after) =
             after.split_at_checked(usize::from(*name_len)).ok_or(truncated.clone())?;
         let (value_len, after) = after.split_first_chunk::<4>().ok_or(truncated.clone())?;
@@ -156,7 +157,7 @@ pub(super) fn check_ready(frame: &Frame, expected: &'static str) -> Result<(), F
         }
     }
 
-    let socket_type = socket_type.ok_or(FrameError::Ready("names no socket type"))?;
+    let socket_type = socket_type.ok_or(FrameError::Ready("has no socket type"))?;
     if socket_type != expected.as_bytes() {
         let socket_type = String::from_utf8_lossy(socket_type).chars().take(20).collect();
         return Err(FrameError::SocketType { found: socket_type, expected });
@@ -345,19 +346,19 @@ mod tests {
         let wrong = FrameError::SocketType { found: "SUB".into(), expected: "DEALER" };
         assert_eq!(check(&encode_ready("SUB", b"")), Err(wrong));
         assert_eq!(check(&encode_message(b"\x05READY")), Err(FrameError::Ready("is missing")));
-        assert_eq!(check(b"\x04\x06\x05READY"), Err(FrameError::Ready("names no socket type")));
-        assert_eq!(check(b"\x04\x05\x04PING"), Err(FrameError::Ready("has another name")));
-        assert_eq!(check(b"\x04\x07\x05READY\x20"), Err(FrameError::Ready("is torn")));
+        assert_eq!(check(b"\x04\x06\x05READY"), Err(FrameError::Ready("has no socket type")));
+        assert_eq!(check(b"\x04\x05\x04PING"), Err(FrameError::Ready("has the wrong name")));
+        assert_eq!(check(b"\x04\x07\x05READY\x20"), Err(FrameError::Ready("is truncated")));
         assert_eq!(
             check(b"\x04\x0c\x05READY\x01a\xff\xff\xff\xff"),
-            Err(FrameError::Ready("is torn"))
+            Err(FrameError::Ready("is truncated"))
         );
 
         let mut empty = b"\x04\x13\x05READY".to_vec();
         push_property(&mut empty, "Identity", b"");
         assert_eq!(
             check(&empty),
-            Err(FrameError::Ready("names no socket type")),
+            Err(FrameError::Ready("has no socket type")),
             "an empty identity is ignored"
         );
     }

@@ -81,7 +81,7 @@ impl SessionProxy {
             Ok(streams) => streams,
             Err(reason) => {
                 self.violation_log.record_disconnect(peer.ip(), self.port, &reason);
-                tracing::debug!(%peer, %reason, "a session connection was refused");
+                tracing::debug!(%peer, %reason, "rejected an incoming connection on the session port");
                 return;
             }
         };
@@ -128,7 +128,7 @@ impl Listener for SessionListener {
     async fn accept(&mut self) -> Result<Link, TransportError> {
         let gone = || TransportError::Closed {
             peer: self.address.to_string(),
-            cause: "the listener is gone".into(),
+            cause: "the listener has shut down".into(),
         };
         self.links.recv().await.ok_or_else(gone)
     }
@@ -226,7 +226,8 @@ async fn route(
         let frames = match message {
             Ok(message) => message.into_vec(),
             Err(error) => {
-                tracing::error!(%error, "the session socket failed");
+                tracing::error!(%error, "the internal ZeroMQ socket for minion sessions failed; restart \
+                                 this master");
                 return;
             }
         };
@@ -260,7 +261,8 @@ async fn route(
             }
             _ => tracing::error!(
                 frames = frames.len(),
-                "the session socket gave a message of a wrong shape"
+                "ignoring a malformed message from the internal ZeroMQ session socket; this is a \
+                 bug"
             ),
         }
     }

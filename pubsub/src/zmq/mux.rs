@@ -86,7 +86,7 @@ impl Mux {
                     &close_guard.0,
                 ) => reason,
             };
-            tracing::debug!(%reason, "the stream to a zeromq socket ended");
+            tracing::debug!(%reason, "connection to an internal ZeroMQ socket closed");
         });
         Self(mux_state)
     }

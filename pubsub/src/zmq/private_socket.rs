@@ -109,7 +109,7 @@ fn remove_stale(parent: &Path) {
         {
             tracing::info!(
                 dir = %path.display(),
-                "removed the private sockets of a process that is gone"
+                "removed stale sockets left by an earlier process"
             );
         }
     }

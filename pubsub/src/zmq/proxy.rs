@@ -48,7 +48,7 @@ pub(super) async fn bind(
     let Some(socket_address) = candidates.next() else {
         return Err(address_error(std::io::Error::new(
             std::io::ErrorKind::NotFound,
-            "the name has no address",
+            "the host name does not resolve to any address",
         )));
     };
 
@@ -94,7 +94,7 @@ pub(super) async fn accept(
                 increment(&limiter.violation_log.counters.accept_failed);
                 tracing::warn!(
                     %error,
-                    "accepting connections is paused for {} ms",
+                    "cannot accept a connection; retrying in {} ms",
                     ACCEPT_BACKOFF.as_millis()
                 );
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -166,7 +166,7 @@ pub(super) async fn connect(
     let candidates: Vec<_> = resolved.map_err(address_error)?.collect();
     let attempt_timeout = timeout / cast::saturating::<u32>(candidates.len().max(1));
     let mut last_error =
-        address_error(std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address"));
+        address_error(std::io::Error::new(std::io::ErrorKind::NotFound, "the host name does not resolve to any address"));
     for candidate in candidates {
         last_error =
             match tokio::time::timeout(attempt_timeout, TcpStream::connect(candidate)).await {

@@ -172,7 +172,8 @@ impl Fanout for ZmqFanout {
             increment(&self.hub.violation_log.counters.unpublished);
             tracing::error!(
                 bytes = len,
-                "a frame was not published: allowed are 1 to {FANOUT_FRAME_BYTES_MAX} bytes"
+                "cannot broadcast a message to minions: its size must be 1 to \
+                 {FANOUT_FRAME_BYTES_MAX} bytes; this is a bug"
             );
             return;
         }
@@ -182,7 +183,8 @@ impl Fanout for ZmqFanout {
             self.hub.queued_bytes.fetch_sub(len, Relaxed);
             self.hub.dropped_frames.fetch_add(1, Relaxed);
             increment(&self.hub.violation_log.counters.unpublished);
-            tracing::error!(bytes = len, "a frame was not published: too many are waiting");
+            tracing::error!(bytes = len, "dropped a broadcast message to minions because the send queue is \
+                                 full; check the load on this master");
         }
     }
 
@@ -218,7 +220,7 @@ impl Drop for ZmqFanout {
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
         {
-            tracing::error!("the fan-out's thread panicked");
+            tracing::error!("the thread that broadcasts jobs to minions panicked; this is a bug");
         }
     }
 }
@@ -273,7 +275,7 @@ pub(super) async fn fanout(
     match started_receiver.await {
         Ok(Ok(())) => Ok(fanout),
         Ok(Err(error)) => Err(address_error(std::io::Error::other(error))),
-        Err(_) => Err(address_error(std::io::Error::other("the fan-out's thread did not start"))),
+        Err(_) => Err(address_error(std::io::Error::other("cannot start the thread that broadcasts jobs to minions"))),
     }
 }
 
@@ -332,8 +334,8 @@ async fn run_pub_reader(hub: &FanoutHub) {
         let error = pub_reader::run(hub).await;
         tracing::error!(
             %error,
-            "the fan-out lost its connection to its own socket: disconnecting all subscribers and \
-             reconnecting"
+            "lost the connection to the internal socket that broadcasts jobs; disconnecting all \
+             subscribed minions and reconnecting"
         );
         tokio::time::sleep(RECONNECT_AFTER).await;
     }
@@ -380,7 +382,8 @@ async fn publish_loop(
         };
 
         if let Err(error) = sent {
-            tracing::error!(%error, "the fan-out socket failed");
+            tracing::error!(%error, "the internal ZeroMQ socket that broadcasts jobs to minions \
+                                 failed; restart this master");
             return;
         }
 

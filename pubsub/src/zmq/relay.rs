@@ -113,7 +113,8 @@ impl LinkState {
     /// Fails if the message exceeds the size limit or the connection has ended.
     pub(super) async fn reserve_outbound(&self, len: usize) -> Result<(), TransportError> {
         if len > NOISE_MESSAGE_BYTES_MAX {
-            let cause = format!("a message of {len} bytes, the limit is {NOISE_MESSAGE_BYTES_MAX}");
+            let cause = format!("a message of {len} bytes exceeds the limit of \
+                                 {NOISE_MESSAGE_BYTES_MAX} bytes");
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
 
@@ -158,7 +159,7 @@ impl LinkState {
 
     /// Returns the error that operations on this link report after the connection has ended.
     pub(super) fn closed_error(&self) -> TransportError {
-        let cause = self.cause.get().cloned().unwrap_or_else(|| "the connection is lost".into());
+        let cause = self.cause.get().cloned().unwrap_or_else(|| "the connection was lost".into());
         TransportError::Closed { peer: self.peer.clone(), cause }
     }
 }
@@ -276,7 +277,7 @@ pub(super) async fn relay(
     // Close the TCP connection, and report its end to the link and to the zeromq socket.
     drop(tcp);
     violation_log.record_disconnect(peer.ip(), port, &reason);
-    tracing::debug!(peer = %flow.peer, %reason, "a session link ended");
+    tracing::debug!(peer = %flow.peer, %reason, "session connection closed");
     flow.end(&reason);
     if to_socket.send(control_message(CLOSED)).is_err() && !flow.dropped.is_cancelled() {
         increment(&violation_log.counters.failed);

@@ -52,10 +52,10 @@ pub struct AvailableResources {
 pub enum ResourceShortage {
     /// The process may open too few file descriptors.
     #[error(
-        "minions_max is {minions}, which needs {required} file descriptors ({DESCRIPTORS_PER_MINION} \
-         a minion, {DESCRIPTORS_RESERVED} for the rest), and this process may have {available}: \
-         raise the limit (LimitNOFILE={required} in the unit, \
-         or `ulimit -Hn {required}` before the start), or set minions_max to {fits} at most"
+        "minions_max is {minions}, which needs {required} file descriptors \
+         ({DESCRIPTORS_PER_MINION} per minion plus {DESCRIPTORS_RESERVED}), but the limit of this \
+         process is {available}; raise the limit (LimitNOFILE={required} in the systemd unit, or \
+         `ulimit -Hn {required}` before starting), or set minions_max to {fits} or less"
     )]
     Descriptors {
         /// The configured `minions_max`.
@@ -69,9 +69,9 @@ pub enum ResourceShortage {
     },
     /// The system's maximum listen backlog is too short.
     #[error(
-        "minions_max is {minions}, of whom {required} may come in the same moment, \
-         and net.core.somaxconn is {available}: the others would be dropped unheard; \
-         set it with `sysctl -w net.core.somaxconn={required}`, or minions_max to {available} at most"
+        "minions_max is {minions}, so {required} connections may arrive at once, but \
+         net.core.somaxconn is {available} and the kernel would drop the rest; run `sysctl -w \
+         net.core.somaxconn={required}`, or set minions_max to {available} or less"
     )]
     Backlog {
         /// The configured `minions_max`.
@@ -83,9 +83,9 @@ pub enum ResourceShortage {
     },
     /// The system allows too little memory for TCP sockets.
     #[error(
-        "minions_max is {minions}, whose connections need {required} bytes of socket memory at \
-         least, and net.ipv4.tcp_mem gives all sockets of this machine {available}: \
-         raise its third number, or set minions_max to {fits} at most"
+        "minions_max is {minions}, which needs at least {required} bytes of socket memory, but \
+         net.ipv4.tcp_mem allows {available} bytes for the whole machine; raise the third value \
+         of net.ipv4.tcp_mem, or set minions_max to {fits} or less"
     )]
     SocketMemory {
         /// The configured `minions_max`.

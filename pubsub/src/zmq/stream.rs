@@ -77,7 +77,7 @@ stream!(UnixStream);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StreamError {
     /// The peer closed the connection.
-    #[error("the other side closed the connection")]
+    #[error("the peer closed the connection")]
     Closed,
     /// The operating system reported an I/O error.
     #[error("{0}")]

@@ -90,8 +90,8 @@ async fn open(
         Ok(welcome) => welcome,
         Err(StreamError::Closed) => {
             return Err(closed(
-                &"the ZMTP proxy closed it: the capability is unknown or used, \
-                  or another master answered",
+                &"the master rejected the subscription: its one-time token is unknown or already \
+                  used, or the connection reached a different master",
             ));
         }
         Err(error) => {
@@ -103,7 +103,7 @@ async fn open(
 
     // The confirmation (the welcome) must be a single data frame with an empty body.
     if welcome.is_command || welcome.has_more || !welcome.body().is_empty() {
-        let cause = "its first frame is no welcome".into();
+        let cause = "the first frame is not a confirmation of the subscription".into();
         record_violation(FrameError::Command.into());
         return Err(TransportError::Protocol { peer, cause });
     }

@@ -41,7 +41,7 @@ pub(super) async fn serve(
     };
 
     hub.violation_log.record_disconnect(peer.ip(), hub.port, &reason);
-    tracing::debug!(%peer, %reason, "a subscriber's connection ended");
+    tracing::debug!(%peer, %reason, "subscriber disconnected from the publish port");
 }
 
 /// A subscriber to a master's broadcasts that has presented a valid one-time token.

@@ -97,23 +97,23 @@ pub(super) fn increment(counter: &AtomicU64) {
 pub(super) enum DisconnectReason {
     #[error("{0}")]
     Stream(StreamError),
-    #[error("it did not finish its handshake within {0} ms")]
+    #[error("the peer did not finish the handshake within {0} ms")]
     TimedOut(u128),
-    #[error("too many connections are unauthenticated, and it is one of the oldest")]
+    #[error("too many connections are unauthenticated, and this was one of the oldest")]
     TooManyUnauthenticated,
-    #[error("its capability is unknown or used")]
+    #[error("the one-time subscription token is unknown or already used")]
     BadCapability,
-    #[error("its capability is for another master, or was withdrawn")]
+    #[error("the one-time subscription token is for another master, or was withdrawn")]
     Misrouted,
-    #[error("its capability was revoked")]
+    #[error("the subscription was revoked")]
     Revoked,
-    #[error("it did not drain its queue")]
+    #[error("the subscriber read too slowly and its queue filled up")]
     Evicted,
-    #[error("it missed a frame")]
+    #[error("the subscriber missed a broadcast message")]
     FrameLost,
-    #[error("this side failed: {0}")]
+    #[error("local error: {0}")]
     Failed(StreamError),
-    #[error("this side closed it")]
+    #[error("this process closed the connection")]
     Dropped,
 }
 
@@ -278,7 +278,8 @@ impl Violations {
             reason,
             total,
             more,
-            "the ZMTP proxy refused or cut a connection"
+            "rejected or closed a connection that violated the protocol or a limit; if this \
+             repeats, check what runs at that address"
         );
     }
 

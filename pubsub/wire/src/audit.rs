@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for AuditHash {
         let text = String::deserialize(deserializer)?;
         let mut bytes = [0; 32];
         let invalid =
-            |_| serde::de::Error::custom("a link of the audit log is 64 hexadecimal digits");
+            |_| serde::de::Error::custom("invalid audit log hash: expected 64 hexadecimal digits");
         hex::decode_to_slice(&text, &mut bytes).map_err(invalid)?;
         Ok(Self(bytes))
     }
@@ -132,8 +132,8 @@ impl Encoded for AuditHead {
 pub enum ChainError {
     /// An entry is missing.
     #[error(
-        "the audit log goes on with entry {found} behind entry {after}: \
-         what stood between them was taken out"
+        "the audit log has a gap: entry {after} is followed by entry {found}, so entries were \
+         removed; the log is corrupt or was tampered with"
     )]
     Gap {
         /// The number of the last entry before the gap.
@@ -143,8 +143,8 @@ pub enum ChainError {
     },
     /// An entry does not contain the hash of its predecessor, so one of the two was modified.
     #[error(
-        "entry {number} of the audit log does not follow the one before it: \
-         one of the two was changed after it was written"
+        "the audit log's hash chain is broken at entry {number}: that entry or the previous one \
+         was modified; the log is corrupt or was tampered with"
     )]
     Broken {
         /// The number of the later of the two entries.
@@ -152,8 +152,8 @@ pub enum ChainError {
     },
     /// The newest entry does not have the number and hash recorded in the [`AuditHead`].
     #[error(
-        "the audit log ends with entry {found}, and its head says {last} with another hash: \
-         its end was changed or cut off"
+        "the audit log's last entry ({found}) does not match the recorded last entry ({last}) and \
+         its hash; the log was truncated or tampered with"
     )]
     Head {
         /// The number of the last entry that was verified, or 0 if there was none.

@@ -80,8 +80,7 @@ impl BatchSize {
 /// string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no size of a batch: write a number of minions, \
-     or a part of them such as 10% (up to 100%)"
+    "invalid batch size {0:?}; use a number of minions, or a percentage such as 10% (up to 100%)"
 )]
 pub struct BatchSizeError(String);
 

@@ -23,12 +23,12 @@ pub trait Encoded: Serialize + DeserializeOwned {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input is shorter than the two-byte header.
-    #[error("the record ends before its header")]
+    #[error("corrupt data: the record is shorter than its header")]
     Short,
     /// The record has a newer format version than this build can read.
     #[error(
-        "the record has format version {found}, this build reads up to {known}: \
-         upgrade this machine"
+        "the record has format version {found}, but this program only reads up to version \
+         {known}; upgrade Saltern on this machine"
     )]
     Newer {
         /// The version byte that was read.
@@ -37,7 +37,7 @@ pub enum CodecError {
         known: u8,
     },
     /// The kind byte belongs to a different type.
-    #[error("the record is of kind {found}, expected kind {expected}")]
+    #[error("corrupt or unexpected data: the record is of kind {found} instead of kind {expected}")]
     Kind {
         /// The kind byte that was read.
         found: u8,
@@ -45,7 +45,7 @@ pub enum CodecError {
         expected: u8,
     },
     /// The MessagePack body is malformed.
-    #[error("the record of kind {kind} is malformed: {cause}")]
+    #[error("corrupt data: cannot decode a record of kind {kind}: {cause}")]
     Body {
         /// The kind byte.
         kind: u8,
@@ -53,7 +53,7 @@ pub enum CodecError {
         cause: String,
     },
     /// The input is longer than the limit passed to [`decode_bounded`].
-    #[error("the record has {len} bytes, the limit is {max}")]
+    #[error("a record of {len} bytes exceeds the limit of {max} bytes")]
     Large {
         /// The length of the input, in bytes.
         len: usize,

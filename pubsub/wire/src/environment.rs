@@ -189,8 +189,8 @@ impl fmt::Display for FilesStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.missing {
             0 => f.write_str("has every revision")?,
-            1 => f.write_str("lacks 1 revision")?,
-            missing => write!(f, "lacks {missing} revisions")?,
+            1 => f.write_str("is missing 1 revision")?,
+            missing => write!(f, "is missing {missing} revisions")?,
         }
         self.error.as_ref().map_or(Ok(()), |error| write!(f, ": {error}"))
     }

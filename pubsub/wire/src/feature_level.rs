@@ -25,10 +25,9 @@ pub const LEVEL: u32 = 1;
 /// nothing is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "{what} is of a newer version of Saltern: it needs {needs}, \
-     and this program ({program}) knows up to {known}. \
-     Nothing is damaged: install a version on this machine that knows {needs}, \
-     and start it again"
+    "{what} is from a newer version of Saltern: it needs {needs}, but this program ({program}) \
+     only supports up to {known}; nothing is damaged, so install a version that supports {needs} \
+     on this machine and start it again"
 )]
 pub struct NewerVersionError {
     /// A description of the data and its location.
@@ -80,7 +79,7 @@ mod tests {
             &needs,
             &known,
             env!("CARGO_PKG_VERSION"),
-            "Nothing is damaged",
+            "nothing is damaged",
             "install a version",
         ] {
             assert!(text.contains(part), "{part}: {text}");

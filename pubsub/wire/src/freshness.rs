@@ -76,13 +76,13 @@ pub struct FreshnessProof {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FreshnessError {
     /// The statement does not have a valid signature from the CA's key.
-    #[error("the proof that the master list is the newest: {0}")]
+    #[error("cannot verify that the master list is up to date: {0}")]
     Signature(#[from] SignatureError),
     /// The proof does not cover this minion's nonce. It was made for another minion or an earlier
     /// request.
     #[error(
-        "the proof that the master list is the newest answers another minion, \
-         or an earlier question"
+        "cannot verify that the master list is up to date: the master's proof was made for \
+         another minion or an earlier request"
     )]
     Nonce,
 }

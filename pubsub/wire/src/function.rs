@@ -42,7 +42,7 @@ pub struct Invocation {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArgumentParseError {
     /// The keyword argument with this name was given more than once.
-    #[error("the argument {0:?} is given twice; name it once")]
+    #[error("the argument {0:?} is specified twice; pass it only once")]
     DuplicateKeyword(String),
     /// A list or mapping in an argument exceeds the complexity limits.
     #[error(transparent)]

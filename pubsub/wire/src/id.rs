@@ -12,16 +12,16 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The minion id is empty, too long or holds a character outside `a-z 0-9 . _ -`.
-    #[error("{0:?} is not a minion id: use 1 to 253 characters of a-z, 0-9, '.', '_' and '-'")]
+    #[error("invalid minion id {0:?}; use 1 to 253 characters from a-z, 0-9, '.', '_' and '-'")]
     Minion(String),
     /// The job id is not 20 decimal digits.
-    #[error("{0:?} is not a job id: a jid is 20 digits, YYYYMMDDhhmmssffffff")]
+    #[error("invalid job id {0:?}: expected 20 digits (YYYYMMDDhhmmssffffff)")]
     Job(String),
     /// The cluster id is not 32 hexadecimal digits.
-    #[error("{0:?} is not a cluster id: it is 32 hexadecimal digits")]
+    #[error("invalid cluster id {0:?}: expected 32 hexadecimal digits")]
     Cluster(String),
     /// The request id is not 32 hexadecimal digits.
-    #[error("{0:?} is not a request id: it is 32 hexadecimal digits")]
+    #[error("invalid request id {0:?}: expected 32 hexadecimal digits")]
     Request(String),
 }
 
@@ -424,7 +424,7 @@ mod tests {
         assert_eq!(serde_json::json!(id), "ab".repeat(16));
         assert_eq!(id.to_string().parse(), Ok(id));
         let error = "abc".parse::<ClusterId>().expect_err("too short").to_string();
-        assert!(error.contains("is not a cluster id"), "{error}");
+        assert!(error.contains("invalid cluster id"), "{error}");
         assert!("zz".repeat(16).parse::<RequestId>().is_err());
     }
 

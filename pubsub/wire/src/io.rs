@@ -108,7 +108,7 @@ pub struct Address {
 
 /// The error for a string that is not a valid [`Address`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not an address: {cause}; write HOST or HOST:PORT, IPv6 as [::1]:PORT")]
+#[error("invalid address {text:?}: {cause}; use HOST, HOST:PORT or, for IPv6, [::1]:PORT")]
 pub struct AddressError {
     text: String,
     cause: &'static str,
@@ -131,15 +131,15 @@ impl Address {
         // Split off the port. The colons of an IPv6 address are not separators.
         let (host, port) = if let Some(rest) = text.strip_prefix('[') {
             let (host, rest) =
-                rest.split_once(']').ok_or_else(|| invalid("the bracket is not closed"))?;
+                rest.split_once(']').ok_or_else(|| invalid("the closing bracket is missing"))?;
             if host.parse::<std::net::Ipv6Addr>().is_err() {
-                return Err(invalid("the brackets hold no IPv6 address"));
+                return Err(invalid("the text in brackets is not an IPv6 address"));
             }
 
             match rest.strip_prefix(':') {
                 Some(port) => (host, Some(port)),
                 None if rest.is_empty() => (host, None),
-                None => return Err(invalid("there is text after the bracket")),
+                None => return Err(invalid("unexpected text after the closing bracket")),
             }
         } else if text.parse::<std::net::Ipv6Addr>().is_ok() {
             (text, None)
@@ -154,7 +154,7 @@ impl Address {
         let is_host_byte =
             |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | b':');
         if host.is_empty() || host.len() > 253 || !host.bytes().all(is_host_byte) {
-            return Err(invalid("the host is no name and no IP address"));
+            return Err(invalid("the host is not a valid name or IP address"));
         }
 
         let port = match port {
@@ -217,7 +217,7 @@ impl<'de> Deserialize<'de> for Address {
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     /// The peer, or the route to it, is gone. A new link may work.
-    #[error("the link to {peer} is closed: {cause}")]
+    #[error("connection to {peer} closed: {cause}")]
     Closed {
         /// The address of the peer.
         peer: String,
@@ -225,7 +225,7 @@ pub enum TransportError {
         cause: String,
     },
     /// The address cannot be used.
-    #[error("{address}: {source}")]
+    #[error("cannot use address {address}: {source}")]
     Address {
         /// The address as configured.
         address: Address,
@@ -233,7 +233,7 @@ pub enum TransportError {
         source: std::io::Error,
     },
     /// The peer violated the protocol.
-    #[error("{peer} broke the protocol: {cause}")]
+    #[error("protocol error on the connection to {peer}: {cause}")]
     Protocol {
         /// The address of the peer.
         peer: String,
@@ -241,7 +241,7 @@ pub enum TransportError {
         cause: String,
     },
     /// The peer did not respond before the deadline.
-    #[error("no answer from {peer} within {after_ms} ms")]
+    #[error("timed out after {after_ms} ms waiting for a response from {peer}")]
     TimedOut {
         /// The address of the peer.
         peer: String,
@@ -400,15 +400,15 @@ mod tests {
         }
 
         for (text, reason) in [
-            ("[::1:2", "the bracket is not closed"),
-            ("[m1]:2", "the brackets hold no IPv6 address"),
-            ("[::1]2", "there is text after the bracket"),
-            ("m 1:2", "the host is no name and no IP address"),
+            ("[::1:2", "the closing bracket is missing"),
+            ("[m1]:2", "the text in brackets is not an IPv6 address"),
+            ("[::1]2", "unexpected text after the closing bracket"),
+            ("m 1:2", "the host is not a valid name or IP address"),
             ("m1:x", "the port is not a number from 0 to 65535"),
             ("m1", "the port is missing"),
         ] {
             let error = Address::parse(text, None).expect_err(text).to_string();
-            assert!(error.contains(reason) && error.contains("write HOST or HOST:PORT"), "{error}");
+            assert!(error.contains(reason) && error.contains("use HOST, HOST:PORT"), "{error}");
         }
     }
 }

@@ -182,7 +182,7 @@ pub struct ReturnPart {
 
 /// The error for a job result that exceeds the size limit and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the return has {len} bytes, the limit is {max}")]
+#[error("the job's return of {len} bytes exceeds the limit of {max} bytes")]
 pub struct ReturnTooLarge {
     /// The encoded length of the result, in bytes.
     pub len: usize,

@@ -7,14 +7,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The status text that operators see for a cloned minion (two machines that use the same key).
-pub const CLONED: &str = "cloned: two machines worked under its key, and its jobs wait";
+pub const CLONED: &str = "cloned: two machines have used its key, so its jobs are on hold";
 
 /// Returns instructions that tell an operator how to fix the cloned `minion` (two machines that use
 /// the same key).
 pub fn remedy_for_clone(minion: &MinionId) -> String {
     format!(
-        "stop the minion on the copy and remove its data directory; \
-         then `saltern key accept --fingerprint` with what `saltern key show {minion}` prints"
+        "stop the minion on the duplicate machine and remove its data directory, then run \
+         `saltern key accept --fingerprint FINGERPRINT` with the fingerprint from `saltern key \
+         show {minion}`"
     )
 }
 

@@ -39,7 +39,7 @@ pub fn set_labels(grains: &mut Map, labels: &Labels) {
 #[derive(Debug, thiserror::Error)]
 pub enum LabelsError {
     /// There are more labels than a minion may have.
-    #[error("{0} labels are too many: use at most {LABELS_MAX}")]
+    #[error("{0} labels exceed the limit of {LABELS_MAX} per minion; remove some")]
     TooMany(usize),
     /// A name or a value is not a plain word.
     #[error(transparent)]
@@ -58,8 +58,8 @@ pub fn check_labels(labels: &Labels) -> Result<(), LabelsError> {
     }
 
     for (name, value) in labels {
-        check_word("name of a label", name)?;
-        check_word("value of a label", value)?;
+        check_word("label name", name)?;
+        check_word("label value", value)?;
     }
     Ok(())
 }
@@ -205,14 +205,14 @@ pub struct SetSecret {
 pub enum SecretValueError {
     /// The value is so short that masking it would hide ordinary text.
     #[error(
-        "a secret needs at least {SECRET_CHARS_MIN} characters, \
-         or it cannot be told from other text"
+        "the secret is too short to be masked in output without hiding ordinary text; use at \
+         least {SECRET_CHARS_MIN} characters"
     )]
     TooShort,
     /// The value is longer than the limit.
     #[error(
-        "a secret has at most {SECRET_BYTES_MAX} bytes: encrypt the data, \
-         and make its key the secret"
+        "the secret exceeds the limit of {SECRET_BYTES_MAX} bytes; encrypt the data and store \
+         only its key as the secret"
     )]
     TooLong,
 }

@@ -55,7 +55,7 @@ pub struct PlanId {
 
 /// The error for a string that is not a valid [`PlanId`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no id of a plan: copy it from the last line of `saltern plan`")]
+#[error("invalid plan id {0:?}; copy it from the last line of the output of `saltern plan`")]
 pub struct PlanIdError(String);
 
 /// The reason why a state would make a change.

@@ -251,16 +251,16 @@ pub enum CallError {
     NoQuorum,
     /// The change may or may not have been committed. The minion should retry, which is safe
     /// because every call is idempotent.
-    #[error("the outcome is unknown")]
+    #[error("the outcome is unknown because the master cannot confirm the request; it is safe to retry")]
     Unknown,
     /// The master is overloaded. The minion should retry after a delay.
-    #[error("busy, come back in {retry_after_ms} ms")]
+    #[error("the master is busy; retry in {retry_after_ms} ms")]
     Busy {
         /// The delay before retrying, in milliseconds.
         retry_after_ms: u64,
     },
     /// The minion's key is not accepted, or is no longer accepted.
-    #[error("the key is not accepted")]
+    #[error("the minion's key is not accepted; check it with `saltern key list`")]
     NotAccepted,
     /// The call is invalid, so retrying will not help.
     #[error("{0}")]

@@ -132,7 +132,7 @@ impl Default for Settings {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettingError {
     /// There is no such setting.
-    #[error("there is no setting {name:?}; there are {known}")]
+    #[error("unknown setting {name:?}; the valid settings are {known}")]
     Unknown {
         /// The requested name.
         name: String,
@@ -140,7 +140,7 @@ pub enum SettingError {
         known: String,
     },
     /// The value has the wrong type or is out of range for the setting.
-    #[error("{value} does not fit the setting {name}: {cause}")]
+    #[error("invalid value {value} for the setting {name}: {cause}")]
     Value {
         /// The name of the setting.
         name: String,
@@ -166,8 +166,8 @@ impl OverriddenSetting {
     pub fn remedy(&self) -> String {
         let Self { name, configured, .. } = self;
         format!(
-            "run `saltern config set {name} {configured}`, or remove the key and restart this \
-             master"
+            "run `saltern config set {name} {configured}`, or remove the key from the \
+             configuration file and restart this master"
         )
     }
 }

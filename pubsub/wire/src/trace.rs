@@ -16,8 +16,8 @@ const TRACEPARENT_CHARS: usize = 2 + 1 + 32 + 1 + 16 + 1 + 2;
 /// recommends.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no traceparent: write 00-TRACE-PARENT-FLAGS with 32, \
-     16 and 2 lower-case hexadecimal digits, not all zero"
+    "invalid traceparent; use 00-TRACE-PARENT-FLAGS with 32, 16 and 2 lower-case hexadecimal \
+     digits, where TRACE and PARENT are not all zeros"
 )]
 pub struct TraceError;
 

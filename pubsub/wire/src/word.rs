@@ -6,8 +6,8 @@ use crate::limits::LABEL_BYTES_MAX;
 /// The error for a string that is not a plain word, as defined by [`check_word`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{shown:?} is no {what}: use up to {LABEL_BYTES_MAX} of a-z A-Z 0-9 . \
-     _ - and /, a letter or digit first"
+    "invalid {what} {shown:?}; use up to {LABEL_BYTES_MAX} characters from a-z, A-Z, 0-9, '.', \
+     '_', '-' and '/', starting with a letter or digit"
 )]
 pub struct WordError {
     /// The beginning of the rejected text.

@@ -101,15 +101,15 @@ fn an_operator_may_only_run_its_allowed_functions_on_its_allowed_minions() {
             Ok(Reply::Opened { .. })
         ));
 
-        assert_denied(open_job_as(&mut replica, ci(), 2, "cmd.run", &[1]), "may not run cmd.run");
+        assert_denied(open_job_as(&mut replica, ci(), 2, "cmd.run", &[1]), "is not allowed to run cmd.run");
         assert_denied(
             open_job_as(&mut replica, ci(), 3, "test.ping", &[1, 3]),
-            "may not reach db1",
+            "is not allowed to access db1",
         );
-        assert_denied(open_job_as(&mut replica, ci(), 4, "test.ping", &[]), "empty target set");
+        assert_denied(open_job_as(&mut replica, ci(), 4, "test.ping", &[]), "matches no minions");
         assert_denied(
             open_job_as(&mut replica, ci(), 5, "test.ping", &[1, 77]),
-            "a minion without a name",
+            "a minion whose id is unknown",
         );
         assert_denied(replica.run_as(ci(), accept_key("web1")), "needs the role admin");
         assert_denied(
@@ -156,9 +156,9 @@ fn only_an_actor_that_may_run_a_job_may_kill_it() {
 
     // `ci` can neither kill a job whose function it may not run, nor kill on a minion outside its
     // targets.
-    assert_denied(replica.run_as(bearer(1, "ci"), end(other)), "may not run cmd.run");
-    assert_denied(kill(&mut replica, 3, other, &[1]), "may not run cmd.run");
-    assert_denied(kill(&mut replica, 4, own, &[3]), "may not reach db1");
+    assert_denied(replica.run_as(bearer(1, "ci"), end(other)), "is not allowed to run cmd.run");
+    assert_denied(kill(&mut replica, 3, other, &[1]), "is not allowed to run cmd.run");
+    assert_denied(kill(&mut replica, 4, own, &[3]), "is not allowed to access db1");
 
     // Passing the jid as a keyword argument does not bypass the check.
     let mut named = job(replica.now, 7, &[1], 60_000);
@@ -166,11 +166,11 @@ fn only_an_actor_that_may_run_a_job_may_kill_it() {
     named.arguments = Vec::new();
     named.keywords = Map::from_iter([("jid".to_owned(), other.to_string().into())]);
     let named = Command::Job(JobCommand::Open { job: sign(&named) });
-    assert_denied(replica.run_as(bearer(1, "ci"), named), "may not run cmd.run");
+    assert_denied(replica.run_as(bearer(1, "ci"), named), "is not allowed to run cmd.run");
 
     // An unknown jid grants nothing, but a job that `ci` could have started may be killed.
     let absent = jid(&replica, 99);
-    assert_denied(kill(&mut replica, 5, absent, &[1]), "may not run saltutil.kill_job");
+    assert_denied(kill(&mut replica, 5, absent, &[1]), "is not allowed to run saltutil.kill_job");
     assert!(matches!(kill(&mut replica, 6, own, &[1]), Ok(Reply::Opened { .. })));
     assert_eq!(replica.run_as(bearer(1, "ci"), end(own)), Ok(Reply::Done));
 }
@@ -197,9 +197,9 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
         replica.run_as(bearer(9, "miner"), Command::Job(JobCommand::Open { job: sign(&job) }))
     };
 
-    assert_denied(send(1, &["cmd.run", "id"], &[]), "may not run cmd.run");
-    assert_denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "may not run cmd.run");
-    assert_denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "may not run cmd.run");
+    assert_denied(send(1, &["cmd.run", "id"], &[]), "is not allowed to run cmd.run");
+    assert_denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "is not allowed to run cmd.run");
+    assert_denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "is not allowed to run cmd.run");
     assert!(matches!(send(4, &["x"], &[("mine_function", "test.ping")]), Ok(Reply::Opened { .. })));
 }
 
@@ -335,7 +335,7 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
         (create_token(9, "ci", Grant::viewer(), 60_000), "\"ci\""),
         (create_token(1, "other", Grant::viewer(), 60_000), "or this id"),
         (create_token(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
-        (create_token(9, "x", operator(&["*"], &[]), 60_000), "pattern of targets"),
+        (create_token(9, "x", operator(&["*"], &[]), 60_000), "pattern for targets"),
         (create_token(9, "x", operator(&many, &["*"]), 60_000), "65"),
         (create_token(9, "x", Grant::admin(), 0), "0 ms"),
         (create_token(9, "x", Grant::admin(), 400 * 24 * 3_600_000), "366 days"),
@@ -443,7 +443,7 @@ mod audit {
                 ("ci", Role::Operator, "job.start", "done")
             );
             assert!(target.contains("test.ping on glob \"*\" (2 minions)"), "{target}");
-            assert!(audited[4].4.contains("may not run cmd.run"), "{:?}", audited[4]);
+            assert!(audited[4].4.contains("is not allowed to run cmd.run"), "{:?}", audited[4]);
             assert_eq!(
                 (audited[5].2.as_str(), audited[5].3.as_str()),
                 ("key.accept", "web1 (0e5c530194924b8a)")

@@ -93,7 +93,7 @@ fn a_level_that_this_build_does_not_know_stops_it_and_is_not_corruption() {
         assert!(
             message.contains(&expected)
                 && message.contains("log entry 2")
-                && message.contains("Nothing is"),
+                && message.contains("nothing is"),
             "{message}"
         );
         assert_eq!(

@@ -347,13 +347,13 @@ mod tests {
             panic!("the deeply nested mine value was accepted")
         };
 
-        assert!(reason.contains("the mine value of f: a value nests deeper than 64"), "{reason}");
+        assert!(reason.contains("the mine value of f: a value exceeds the limit of 64 levels"), "{reason}");
         let Err(CallError::Invalid(reason)) =
             check_facts(&Map::from_iter([("a".to_owned(), deep)]))
         else {
             panic!("the deeply nested grains were accepted")
         };
-        assert!(reason.contains("the grains: a value nests deeper than 64"), "{reason}");
+        assert!(reason.contains("the grains: a value exceeds the limit of 64 levels"), "{reason}");
     }
 
     #[test]

@@ -105,7 +105,7 @@ async fn deleting_a_branch_needs_the_permission_to_force() {
 
     let report = delete_branch(&fixture, &operator("files/base"), "main", TIP).await;
 
-    assert!(report.contains("ng refs/heads/main") && report.contains("force a push"), "{report}");
+    assert!(report.contains("ng refs/heads/main") && report.contains("force-push"), "{report}");
     assert_eq!(fixture.read("motd").unwrap(), "hello");
 }
 

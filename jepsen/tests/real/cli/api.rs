@@ -204,10 +204,10 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
         (2, &eve, &["key", "list"], 0, "minion-1"),
         (2, &eve, &["run", "minion-1", "test.ping"], 77, "needs the role operator"),
         (1, &ci, &["run", "minion-1", "test.ping"], 0, "True"),
-        (2, &ci, &["run", "minion-2", "test.ping"], 77, "may not reach minion-2"),
-        (2, &ci, &["run", "*", "test.ping"], 77, "may not reach minion-2"),
-        (0, &ci, &["run", "minion-1", "cmd.run", "true"], 77, "may not run cmd.run"),
-        (0, &ci, &["run", "absent", "test.ping"], 77, "empty target set"),
+        (2, &ci, &["run", "minion-2", "test.ping"], 77, "is not allowed to access minion-2"),
+        (2, &ci, &["run", "*", "test.ping"], 77, "is not allowed to access minion-2"),
+        (0, &ci, &["run", "minion-1", "cmd.run", "true"], 77, "is not allowed to run cmd.run"),
+        (0, &ci, &["run", "absent", "test.ping"], 77, "matches no minions"),
         (1, &ci, &["config", "set", "job_ttl_ms", "5"], 77, "needs the role admin"),
         (1, &ci, &["snapshot", "save", &archive], 77, "needs the role admin"),
         (1, &wrong_token, &["token", "whoami"], 77, "unknown"),
@@ -295,7 +295,7 @@ async fn token_permissions_apply_at_every_master_until_revoked_and_are_audited()
 
     assert_eq!(count_entries("root", "token.create", DONE), 2, "{entries:?}");
     assert!(count_entries("ci", "job.start", DONE) >= 2, "{entries:?}");
-    assert_eq!(count_entries("ci", "job.start", "may not reach"), 2, "{entries:?}");
+    assert_eq!(count_entries("ci", "job.start", "is not allowed to access"), 2, "{entries:?}");
     assert_eq!(count_entries("eve", "api.ask", "needs the role operator"), 1, "{entries:?}");
     assert_eq!(count_entries("root", "token.revoke", DONE), 1, "{entries:?}");
 

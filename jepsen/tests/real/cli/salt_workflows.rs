@@ -114,7 +114,7 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
 
         // Failures exit with 1 and usage errors with 64, each with a helpful message.
         expect_output("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
-        expect_output("test.arg a=1 a=2", 64, "is given twice; name it once")?;
+        expect_output("test.arg a=1 a=2", 64, "is specified twice; pass it only once")?;
         expect_output("test.versions_report", 0, "kernel: Linux")?;
         expect_output(
             "cmd.run id runas=no-such-user",
@@ -292,7 +292,7 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
     shell.check_output(
         "salt -C 'G@virtual:Xen PV' test.ping",
         64,
-        &["for a blank inside a value write ?"],
+        &["use ? to match a space inside a value"],
     )?;
     Ok(())
 }

@@ -279,12 +279,12 @@ async fn a_data_directory_of_a_newer_version_is_refused_but_not_quarantined() ->
     ensure!(exit_status.code() == Some(78), "the master exited with {exit_status}: {log}");
 
     let required_level = format!("feature level {}", LEVEL + 1);
-    let supported_level = format!("knows up to level {LEVEL}");
+    let supported_level = format!("supports up to level {LEVEL}");
     for part in [
         required_level.as_str(),
         supported_level.as_str(),
-        "Nothing is damaged",
-        "install a version on this machine that knows",
+        "nothing is damaged",
+        "install a version that supports",
     ] {
         ensure!(log.contains(part), "{part:?} is not in the log: {log}");
     }

@@ -86,7 +86,7 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
     shell.check_output(
         &format!("saltern job why {jid} minion-1 && test ! -e $LAB/ran"),
         0,
-        &["cloned", "stop the minion on the copy"],
+        &["cloned", "stop the minion on the duplicate machine"],
     )?;
 
     // After the copy is stopped and the key is accepted by fingerprint, the job runs once.

@@ -123,7 +123,7 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     let fleet = &testbed.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
         let log = process.as_ref().context("the process runs")?.read_log();
-        assert_eq!(log.matches("the kernel refuses tcp_congestion absent").count(), 1, "{log}");
+        assert_eq!(log.matches("cannot use tcp_congestion absent").count(), 1, "{log}");
     }
 
     // Masters and minions also report the refusal through the API.

@@ -285,7 +285,7 @@ async fn a_token_may_run_a_function_only_with_the_permitted_arguments() -> anyho
             "forbidden",
             &run(arguments)?,
             77,
-            &["with these arguments: it may run cmd.run(echo [a-z]+, timeout=[0-9]*)"],
+            &["with these arguments (allowed: cmd.run(echo [a-z]+, timeout=[0-9]*)"],
         )?;
     }
 
@@ -309,7 +309,7 @@ async fn deep_values_and_control_characters_are_printed_safely_in_every_format()
     shell.check_output(
         &format!("salt minion-1 test.arg {}", deep(65)),
         64,
-        &["nests deeper than 64"],
+        &["exceeds the limit of 64 levels"],
     )?;
     let jid = shell.start_job(&format!("minion-1 grains.setval deep {}", deep(64)))?;
     shell.retry(&format!("salt-run jobs.exit_success {jid} | grep True"))?;

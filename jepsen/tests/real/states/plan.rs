@@ -325,12 +325,12 @@ impl PlanScenario {
         )?;
         ensure!(!seen.contains("minion-2"), "{seen}");
 
-        self.check_output(&format!("{limited} apply {plain}"), 77, &["may not reach"])?;
-        self.check_output(&format!("{limited} apply {with_code}"), 77, &["may not run cmd.run"])?;
+        self.check_output(&format!("{limited} apply {plain}"), 77, &["is not allowed to access"])?;
+        self.check_output(&format!("{limited} apply {with_code}"), 77, &["is not allowed to run cmd.run"])?;
         self.check_output(
             &format!("{limited} deploy minion-4"),
             77,
-            &["may not run state.deploy"],
+            &["is not allowed to run state.deploy"],
         )?;
         self.check_output(
             &format!("{limited} enrolment token '*'"),
@@ -348,7 +348,7 @@ impl PlanScenario {
             (
                 "apply yesterday",
                 64,
-                "is no id of a plan: copy it from the last line of `saltern plan`",
+                "copy it from the last line of the output of `saltern plan`",
             ),
             (
                 "apply 20261123000630290107",

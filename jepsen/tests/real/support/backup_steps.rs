@@ -247,7 +247,7 @@ pub async fn check_former_masters_are_refused(
     test_cluster.cluster.wait_for_voters(3).await?;
 
     // Wait until each minion logs a new refusal, then check that none is connected.
-    let refusal = "this minion to cluster";
+    let refusal = "this minion belongs to cluster";
     for number in 0..minions {
         let log = test_cluster.cluster.fleet.minions[number].dir.join("log");
         let old_length = std::fs::read_to_string(&log)?.len();

@@ -357,9 +357,9 @@ mod tests {
         for (yaml, expect) in [
             ("id: a\nmastr: b\n", ":2: unknown key `mastr`; did you mean `master`?"),
             ("grains: {id: app-7}\n", "the grain \"id\" cannot be set: give yours another name"),
-            ("master: 'a:b:c'\n", "is not an address"),
+            ("master: 'a:b:c'\n", "invalid address"),
             ("master: 'a:99999'\n", "port"),
-            ("id: Web\n", "not a minion id"),
+            ("id: Web\n", "invalid minion id"),
             ("id: [\n", ":"),
             ("ca_fingerprint: abc\n", "64 hexadecimal digits"),
             ("data_dir: here\n", "absolute"),
@@ -378,8 +378,8 @@ mod tests {
         assert!(text.contains("SALTERN_MINION_MASTR"), "{text}");
 
         for (name, value, expected_message) in [
-            ("SALTERN_MINION_MINE_INTERVAL", "soon", "\"soon\" is not a whole number"),
-            ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\" is neither true nor false"),
+            ("SALTERN_MINION_MINE_INTERVAL", "soon", "\"soon\": expected a non-negative integer"),
+            ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\": expected true or false"),
             ("SALTERN_MINION_GRAINS", "{}", "this key can only be set in a configuration file"),
         ] {
             let text = load_yaml("", &[(name, value)]).expect_err(name).to_string();
@@ -388,7 +388,7 @@ mod tests {
 
         // An oversized file is rejected.
         let text = load_yaml(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
-        assert!(text.contains("the file is longer than "), "{text}");
+        assert!(text.contains(" exceeds the limit of "), "{text}");
     }
 
     #[test]

@@ -379,7 +379,7 @@ mod tests {
 
         // A truncated file and a missing file have their own errors.
         std::fs::write(&file, &SMALL[..at]).expect("written");
-        assert!(verify_archive(&file).expect_err("cut").to_string().contains("was cut"));
+        assert!(verify_archive(&file).expect_err("cut").to_string().contains("is truncated"));
         assert_eq!(verify_archive(&dir.path().join("absent")).expect_err("absent").exit_code(), 66);
     }
 }

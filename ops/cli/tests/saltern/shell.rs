@@ -59,7 +59,7 @@ async fn usage_errors_exit_with_64_and_help_with_0() {
     saltern(&["run", "-C", "web* and", "test.ping"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("ends after \"and\" at position 6");
+        .assert_stderr_contains("incomplete after \"and\" at position 6");
     saltern(&["cluster", "status", "--server=https://m1"])
         .await
         .assert_code_and_stdout(64, "")

@@ -98,55 +98,58 @@ impl FromStr for Role {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessError {
     /// The string is not the name of a role.
-    #[error("{0:?} is no role: use viewer, operator or admin")]
+    #[error("invalid role {0:?}; use viewer, operator or admin")]
     Role(String),
     /// The string is not a token id.
     #[error(
-        "{0:?} is no id of a token: it is 16 hexadecimal digits, \
-         as `saltern token list` shows them"
+        "invalid token id {0:?}; use the 16 hexadecimal digits that `saltern token list` shows"
     )]
     Id(String),
     /// The string is not an API token. The error omits the string, because it may be a real token
     /// with a typo.
     #[error(
-        "this is no API token: it is slt_, 16 hexadecimal digits, _ and 64 more; copy it whole"
+        "invalid API token: expected slt_, 16 hexadecimal digits, _ and 64 more digits; check \
+         that it was copied completely"
     )]
     Token,
     /// The string is not a valid token name.
-    #[error("{0:?} cannot name a token: use 1 to {NAME_BYTES_MAX} of a-z A-Z 0-9 . _ @ and -")]
+    #[error("invalid token name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, \
+             '.', '_', '@' and '-'")]
     Name(String),
     /// An operator's grant has no pattern of the named kind, so it would allow nothing.
     #[error(
-        "an operator needs at least one pattern of {0}: without any it may do nothing; \
-         '*' is all of them"
+        "an operator token needs at least one pattern for {0}, or it could not run anything; use \
+         '*' to allow all"
     )]
     MissingPatterns(&'static str),
     /// The grant has patterns of the named kind, but its role does not use them.
-    #[error("the role {0} has no patterns of {1}: leave them out, or make it an operator")]
+    #[error("a token with the role {0} cannot have patterns for {1}; remove them, or use the role \
+             operator")]
     PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error(
-        "{0} patterns of {1} are too many: at most {PATTERNS_MAX}; \
-         put some together with *, ? and [...]"
+        "{0} patterns for {1} exceed the limit of {PATTERNS_MAX} for a token; use fewer, broader \
+         patterns"
     )]
     TooManyPatterns(usize, &'static str),
     /// A pattern is empty, too long, or contains whitespace or control characters. The fields are
     /// the pattern, its kind and the maximum length in bytes.
-    #[error("{0:?} is no pattern of {1}: use 1 to {2} bytes without spaces")]
+    #[error("invalid pattern {0:?} for {1}; use 1 to {2} bytes without spaces")]
     Pattern(String, &'static str, usize),
     /// An argument pattern is not a valid regular expression, or is too large to compile.
     #[error(
-        "{0:?} is no regular expression, or too large a one: close its brackets, \
-         and use no look-around"
+        "the regular expression {0:?} is invalid or too large; check its brackets, and do not use \
+         look-ahead or look-behind"
     )]
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
-    #[error("the patterns of {0} are too expensive: they need {1}; use fewer or simpler ones")]
+    #[error("the token's patterns for {0} are too complex: they need {1}; use fewer or simpler \
+             patterns")]
     Cost(&'static str, OverBudget),
     /// A push pattern is malformed.
     #[error(
-        "{0:?} is no right to push: write files/ or pillar/ and a glob of environments, \
-         with + first for force"
+        "invalid push permission {0:?}; use files/GLOB or pillar/GLOB, where GLOB matches \
+         environments, with a leading + to allow forced pushes"
     )]
     Push(String),
 }
@@ -182,8 +185,8 @@ pub struct Grant {
 pub enum Denied {
     /// The caller's role is insufficient.
     #[error(
-        "this needs the role {needs}, and {who} has the role {has}: \
-         ask an admin for a token that may"
+        "this request needs the role {needs}, but {who} has the role {has}; ask an admin for a \
+         token with that role"
     )]
     Role {
         /// The name of the caller.
@@ -195,8 +198,8 @@ pub enum Denied {
     },
     /// The function matches none of the caller's function patterns.
     #[error(
-        "{who} may not run {function}: its functions are {allowed}; \
-         ask an admin for a token that may"
+        "{who} is not allowed to run {function} (allowed functions: {allowed}); ask an admin for \
+         a token with a wider --function"
     )]
     Function {
         /// The name of the caller.
@@ -208,8 +211,8 @@ pub enum Denied {
     },
     /// The arguments match none of the caller's argument patterns for the function.
     #[error(
-        "{who} may not run {function} with these arguments: it may run {allowed}; \
-         ask an admin for a token that may"
+        "{who} is not allowed to run {function} with these arguments (allowed: {allowed}); ask an \
+         admin for a token with a wider --call"
     )]
     Arguments {
         /// The name of the caller.
@@ -221,8 +224,8 @@ pub enum Denied {
     },
     /// A targeted minion matches none of the caller's target patterns.
     #[error(
-        "{who} may not reach {minion}: its targets are {allowed}; \
-         narrow the target, or ask an admin for a token that may"
+        "{who} is not allowed to access {minion} (allowed targets: {allowed}); narrow the target, \
+         or ask an admin for a token with a wider --target"
     )]
     Target {
         /// The name of the caller.
@@ -234,8 +237,9 @@ pub enum Denied {
     },
     /// Matching the job against the caller's patterns exceeded the work budget.
     #[error(
-        "checking this job against the patterns of {who} needs {over}: pass shorter arguments, \
-         target fewer minions, or ask an admin for a token with simpler patterns"
+        "cannot check this job against the permissions of {who}: the check needs {over}; pass \
+         shorter arguments, target fewer minions, or ask an admin for a token with simpler \
+         patterns"
     )]
     Cost {
         /// The name of the caller.
@@ -245,8 +249,8 @@ pub enum Denied {
     },
     /// None of the caller's push patterns allows the push.
     #[error(
-        "{who} may not {verb} here: its rights to push are {has}; \
-         ask an admin for a token with --push {needs}"
+        "{who} is not allowed to {verb} to this environment (push permissions: {has}); ask an \
+         admin for a token with --push {needs}"
     )]
     Push {
         /// The name of the caller.
@@ -259,7 +263,8 @@ pub enum Denied {
         has: String,
     },
     /// An operator submitted a job that targets no minion.
-    #[error("{who} may not submit a job with an empty target set: name minions that are accepted")]
+    #[error("{who} is not allowed to submit a job that matches no minions; target at least one \
+             accepted minion")]
     NoTargets {
         /// The name of the caller.
         who: String,
@@ -425,7 +430,7 @@ impl Grant {
 
             if !is_allowed {
                 let minion =
-                    minion.map_or_else(|| "a minion without a name".into(), MinionId::to_string);
+                    minion.map_or_else(|| "a minion whose id is unknown".into(), MinionId::to_string);
                 return Err(Denied::Target {
                     who: caller.into(),
                     minion,

@@ -48,7 +48,7 @@ impl Grant {
             return Ok(());
         }
 
-        let (verb, sign) = if force { ("force a push", "+") } else { ("push", "") };
+        let (verb, sign) = if force { ("force-push", "+") } else { ("push", "") };
         Err(Denied::Push {
             who: caller.into(),
             verb,

@@ -47,19 +47,19 @@ fn an_invalid_grant_is_refused() {
     let long = "x".repeat(FUNCTION_NAME_BYTES_MAX + 1);
     let many = vec!["*"; PATTERNS_MAX + 1];
     for (grant, expected_message) in [
-        (operator(&[], &["*"]), "pattern of functions"),
-        (operator(&["*"], &[]), "pattern of targets"),
+        (operator(&[], &["*"]), "pattern for functions"),
+        (operator(&["*"], &[]), "pattern for targets"),
         (operator(&[""], &["*"]), "1 to 128"),
-        (operator(&["*"], &["web 1"]), "\"web 1\" is no pattern of targets"),
+        (operator(&["*"], &["web 1"]), "invalid pattern \"web 1\" for targets"),
         (operator(&[&long], &["*"]), "1 to 128"),
-        (operator(&["*"], &many), "65 patterns of targets are too many: at most"),
+        (operator(&["*"], &many), "65 patterns for targets exceed the limit of"),
         (
             Grant { role: Role::Admin, ..operator(&[], &["*"]) },
-            "role admin has no patterns of targets",
+            "role admin cannot have patterns for targets",
         ),
         (
             Grant { role: Role::Viewer, ..operator(&["*"], &[]) },
-            "role viewer has no patterns of functions",
+            "role viewer cannot have patterns for functions",
         ),
     ] {
         let error = grant.check().expect_err(expected_message).to_string();
@@ -92,12 +92,12 @@ fn an_operator_needs_a_matching_function_and_a_nonempty_set_of_matching_minions(
         (
             "cmd.run",
             vec![Some(&web)],
-            "ci may not run cmd.run: its functions are test.*, state.apply",
+            "ci is not allowed to run cmd.run (allowed functions: test.*, state.apply)",
         ),
-        ("state.apply2", vec![Some(&web)], "may not run state.apply2"),
-        ("test.ping", vec![Some(&web), Some(&db)], "ci may not reach db-1: its targets are web-*"),
-        ("test.ping", vec![None], "a minion without a name"),
-        ("test.ping", vec![], "empty target set"),
+        ("state.apply2", vec![Some(&web)], "is not allowed to run state.apply2"),
+        ("test.ping", vec![Some(&web), Some(&db)], "ci is not allowed to access db-1 (allowed targets: web-*"),
+        ("test.ping", vec![None], "a minion whose id is unknown"),
+        ("test.ping", vec![], "matches no minions"),
     ] {
         let denied = authorize(function, &minions).expect_err(expected_message);
         assert!(denied.contains(expected_message), "{denied}");
@@ -142,7 +142,7 @@ fn roles_are_ordered_and_role_and_token_names_are_validated() {
         assert_eq!(role.to_string().parse(), Ok(role));
     }
 
-    let error = "root".parse::<Role>().expect_err("no role").to_string();
+    let error = "root".parse::<Role>().expect_err("invalid role").to_string();
     assert!(error.contains("viewer, operator or admin"), "{error}");
     assert!(check_name("ci@build-1.example").is_ok());
     for wrong in ["", "a b", "ä", &"x".repeat(65)] {

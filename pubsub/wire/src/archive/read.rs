@@ -16,16 +16,18 @@ use std::ops::Range;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
     /// The file does not begin with the magic string.
-    #[error("this is no saltern archive: it does not begin with \"saltern archive\"")]
+    #[error("the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a \
+             file written by `saltern snapshot save`")]
     NotAnArchive,
     /// The archive was written by a newer program, in a format that this build cannot read.
-    #[error("the archive has format {found}, this program reads up to {FORMAT}: use a newer one")]
+    #[error("the backup has format version {found}, but this program only reads up to version \
+             {FORMAT}; use a newer version of Saltern")]
     Newer {
         /// The format version found in the archive.
         found: u32,
     },
     /// A section is corrupt or out of place.
-    #[error("{place} is not what was written: {reason}")]
+    #[error("the backup is corrupt in {place}: {reason}; use another backup")]
     Corrupt {
         /// The number of the section and its byte range in the file.
         place: SectionLocation,
@@ -33,7 +35,8 @@ pub enum ArchiveError {
         reason: String,
     },
     /// The file ends before its end section is complete.
-    #[error("the archive was cut: it ends at byte {at} in {place}, and has no end section")]
+    #[error("the backup is truncated at byte {at}, in {place}; copy it again or use another \
+             backup")]
     Truncated {
         /// The length of the file, in bytes.
         at: u64,
@@ -41,14 +44,16 @@ pub enum ArchiveError {
         place: SectionLocation,
     },
     /// Extra bytes follow the end section.
-    #[error("the archive ends at byte {at}, and something follows it")]
+    #[error("the backup has unexpected data after its end at byte {at}; copy it again or use \
+             another backup")]
     TrailingBytes {
         /// The offset in bytes at which the file should end.
         at: u64,
     },
     /// The checksums are correct, but the archive's signature does not prove that a master of the
     /// cluster wrote it.
-    #[error("the archive's seal does not verify: {0}")]
+    #[error("the backup's signature is invalid: {0}; the file may have been tampered with, so use \
+             another backup")]
     Seal(String),
 }
 
@@ -202,7 +207,7 @@ impl Reader {
             if expected != stored_checksum {
                 return Err(ArchiveError::Corrupt {
                     place: location,
-                    reason: "its checksum does not fit".into(),
+                    reason: "checksum mismatch".into(),
                 });
             }
 
@@ -235,10 +240,10 @@ impl Reader {
         let [kind, .., l0, l1, l2, l3, _, _, _, _] = *bytes;
         let len = u32::from_be_bytes([l0, l1, l2, l3]);
         if encode_header(kind, self.next_section, len) != *bytes {
-            return corrupt("its header does not fit its checksum, or is that of another section");
+            return corrupt("the section header is damaged or belongs to another section");
         }
         if len as usize > SECTION_BYTES_MAX {
-            return corrupt("it is longer than a section may be");
+            return corrupt("the section exceeds the size limit");
         }
         Ok((kind, len as usize))
     }
@@ -268,7 +273,7 @@ impl Reader {
             }
             (KIND_ROWS, Some(_)) => {
                 let (table, rows) =
-                    parse_rows(body).ok_or_else(|| corrupt("its rows do not parse".into()))?;
+                    parse_rows(body).ok_or_else(|| corrupt("the rows cannot be parsed".into()))?;
                 self.count_rows(&table, &rows).map_err(corrupt)?;
                 Ok(ArchiveSection::Rows { table, rows })
             }
@@ -277,7 +282,7 @@ impl Reader {
                     crate::decode(body).map_err(|error| from_codec_error(&error, corrupt))?;
                 if end.rows != self.rows {
                     return Err(corrupt(format!(
-                        "it counts the rows {:?}, there are {:?}",
+                        "the recorded row counts {:?} differ from the actual counts {:?}",
                         end.rows, self.rows
                     )));
                 }
@@ -287,7 +292,7 @@ impl Reader {
                 self.end = Some((end.clone(), self.previous_checksum));
                 Ok(ArchiveSection::End(Box::new(end)))
             }
-            (kind, _) => Err(corrupt(format!("a section of kind {kind} has no place there"))),
+            (kind, _) => Err(corrupt(format!("unexpected section of kind {kind}"))),
         }
     }
 
@@ -300,7 +305,7 @@ impl Reader {
                 Some(_) | None => !self.rows.contains_key(table),
             };
             if !in_order {
-                return Err(format!("a row of the table {table} is not in order"));
+                return Err(format!("a row of table {table} is out of order"));
             }
 
             self.last_row = Some((table.to_owned(), key.clone()));
@@ -334,11 +339,12 @@ impl Reader {
         let certificate = end
             .certificate
             .verify(&head.ca)
-            .map_err(|error| seal_error(format!("certificate: {error}")))?;
+            .map_err(|error| seal_error(format!("invalid certificate: {error}")))?;
 
         if (certificate.cluster, certificate.master) != (head.cluster, head.by) {
             return Err(seal_error(format!(
-                "master {} of cluster {} signed",
+                "it was made by master {} of cluster {}, which is not the master that wrote the \
+                 backup",
                 certificate.master, certificate.cluster
             )));
         }
@@ -352,7 +358,7 @@ impl Reader {
             || seal.rows != end.rows
             || seal.counts != end.counts
         {
-            return Err(seal_error("it was made for another archive".into()));
+            return Err(seal_error("it was made for another backup".into()));
         }
 
         let written_by = certificate.name.clone();

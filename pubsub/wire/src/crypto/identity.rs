@@ -160,7 +160,7 @@ macro_rules! hex_bytes {
 
 /// The error for a string that is not a key, fingerprint or signature in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not {digits} hexadecimal digits")]
+#[error("invalid value {text:?}: expected {digits} hexadecimal digits")]
 pub struct HexError {
     /// The first 80 characters of the rejected string.
     text: String,
@@ -186,10 +186,10 @@ hex_bytes!(Signature, 64);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SignatureError {
     /// The signer's key is not a point of the curve.
-    #[error("the signer's public key is not an ed25519 key")]
+    #[error("the signer's public key is not a valid Ed25519 key")]
     InvalidKey,
     /// The signature does not match the key and the signed bytes.
-    #[error("the signature does not verify")]
+    #[error("the signature does not match the data or the signer's key")]
     Forged,
     /// The signed bytes do not decode as the expected type.
     #[error(transparent)]

@@ -34,15 +34,16 @@ pub struct Sealer {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnsealError {
     /// The input is too short to hold a nonce and an authentication tag.
-    #[error("a sealed secret has at least 29 bytes, this one has {len}")]
+    #[error("an encrypted secret is corrupt: its length in bytes is {len}, but must be at least \
+             29")]
     TooShort {
         /// The length of the input, in bytes.
         len: usize,
     },
     /// The secret was sealed by a newer build, in an unknown format.
     #[error(
-        "the secret was sealed in format {found}, this build knows format {VERSION}: \
-         upgrade this machine"
+        "a secret is encrypted in format version {found}, but this program only reads version \
+         {VERSION}; upgrade Saltern on this machine"
     )]
     Version {
         /// The version byte that was read.
@@ -51,8 +52,8 @@ pub enum UnsealError {
     /// Decryption failed, because the secret was sealed under another state secret or context, or
     /// because its bytes changed.
     #[error(
-        "the secret does not open as {context:?}: it was sealed under another state secret, \
-         or its bytes changed"
+        "cannot decrypt the secret {context:?}: it is corrupt, or was encrypted with a different \
+         cluster encryption key"
     )]
     DecryptionFailed {
         /// The context with which decryption was attempted.

@@ -52,13 +52,14 @@ const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The key has already encrypted [`FRAMES_PER_KEY_MAX`] frames and must be replaced.
-    #[error("the fan-out key of epoch {epoch} is used up after {FRAMES_PER_KEY_MAX} frames: rekey")]
+    #[error("broadcast key {epoch} has reached its limit of {FRAMES_PER_KEY_MAX} messages and \
+             must be replaced")]
     Exhausted {
         /// The key's epoch.
         epoch: u32,
     },
     /// The frame would be too long to send.
-    #[error("the frame would have {len} bytes, the limit is {max}")]
+    #[error("a broadcast message of {len} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         /// The length that the frame would have, in bytes.
         len: usize,
@@ -210,13 +211,14 @@ impl fmt::Debug for FrameSealer {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The frame is too short to hold a header, a tag and a signature.
-    #[error("a frame has at least 105 bytes, this one has {len}")]
+    #[error("the broadcast message is truncated: its length in bytes is {len}, but must be at \
+             least 105")]
     TooShort {
         /// The length of the frame, in bytes.
         len: usize,
     },
     /// The frame exceeds the size limit.
-    #[error("the frame has {len} bytes, the limit is {max}")]
+    #[error("a broadcast message of {len} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         /// The length of the frame, in bytes.
         len: usize,
@@ -225,14 +227,16 @@ pub enum OpenError {
     },
     /// The frame has an unknown format version, so a newer build made it.
     #[error(
-        "the frame has version {found}, this build knows version {VERSION}: upgrade this machine"
+        "the broadcast message has format version {found}, but this program only reads version \
+         {VERSION}; upgrade Saltern on this machine"
     )]
     Version {
         /// The version byte that was read.
         found: u8,
     },
     /// The frame names a different master than the one that the minion subscribed to.
-    #[error("the frame names master {found}, this is the fan-out of master {expected}")]
+    #[error("the broadcast message is from master {found}, but this minion subscribed to master \
+             {expected}")]
     WrongMaster {
         /// The master named in the frame's header.
         found: MasterId,
@@ -240,14 +244,15 @@ pub enum OpenError {
         expected: MasterId,
     },
     /// The frame's signature was not made by the master.
-    #[error("the frame's signature is not that of master {master}")]
+    #[error("the broadcast message was not signed by master {master}; it is corrupt or forged")]
     Forged {
         /// The master that should have signed.
         master: MasterId,
     },
     /// The master signed the frame, but the minion does not have its key. The key has either not
     /// arrived yet (`epoch > newest`) or has expired.
-    #[error("the frame is of epoch {epoch} and the newest key here is of epoch {newest}")]
+    #[error("the broadcast message is encrypted with key {epoch}, which this minion does not have \
+             (its newest is key {newest})")]
     UnknownEpoch {
         /// The frame's epoch.
         epoch: u32,
@@ -255,7 +260,8 @@ pub enum OpenError {
         newest: u32,
     },
     /// The frame was already received, or is older than a frame that was.
-    #[error("frame {counter} was already passed, frame {expected} is the next")]
+    #[error("broadcast message {counter} is a duplicate or out of order; expected message \
+             {expected}")]
     Replayed {
         /// The frame's counter.
         counter: u64,
@@ -263,7 +269,7 @@ pub enum OpenError {
         expected: u64,
     },
     /// The frame's body does not decrypt under the key of its epoch.
-    #[error("the frame does not decrypt under the key of epoch {epoch}")]
+    #[error("cannot decrypt the broadcast message with key {epoch}")]
     DecryptionFailed {
         /// The frame's epoch.
         epoch: u32,

@@ -27,28 +27,29 @@ pub use tree::{Entry, EntryKind, Modes, Root, Tree};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// The string is not an object id of 40 hexadecimal digits.
-    #[error("{0:?} is no revision or object id: use all 40 hexadecimal digits")]
+    #[error("invalid revision or object id {0:?}; use all 40 hexadecimal digits")]
     Id(String),
     /// The string is neither `files` nor `pillar`.
-    #[error("{0:?} is no tree: use files or pillar")]
+    #[error("invalid tree {0:?}; use files or pillar")]
     TreeKind(String),
     /// The string is not a valid name for an environment.
     #[error(
-        "{0:?} cannot name an environment: use 1 to 64 of a-z A-Z 0-9 . \
-         _ and -, with a letter or digit first"
+        "invalid environment name {0:?}; use 1 to 64 characters from a-z, A-Z, 0-9, '.', '_' and \
+         '-', starting with a letter or digit"
     )]
     Environment(String),
     /// A file or directory name is not allowed. The fields are the name and the reason.
-    #[error("the name {0:?} {1}: rename it")]
+    #[error("the file name {0:?} {1}; rename the file")]
     Name(String, &'static str),
     /// A path is not a valid path inside a tree. The fields are the path and the reason.
-    #[error("the path {0:?} {1}: name a file inside the tree")]
+    #[error("the path {0:?} {1}; specify a file inside the tree")]
     Path(String, &'static str),
     /// The bytes do not parse as an object of the named kind.
-    #[error("a {0} is malformed: check the repository that it came from with `git fsck`")]
+    #[error("a {0} is malformed; run `git fsck` in the repository that it came from")]
     Malformed(&'static str),
     /// The content was crafted for a SHA-1 collision.
-    #[error("the content is part of a SHA-1 collision attack: take it out of the tree")]
+    #[error("a file's content matches a known SHA-1 collision attack; remove the file from the \
+             tree")]
     Collision,
 }
 

@@ -128,11 +128,11 @@ pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
     let reason = match std::str::from_utf8(name) {
         Err(_) => "is not UTF-8",
         Ok(text) if matches!(text, "" | "." | "..") || text.contains('/') => {
-            "leads out of its directory"
+            "is empty or points outside its directory"
         }
         Ok(text) if text.eq_ignore_ascii_case(".git") => "is reserved by git",
         Ok(text) if text.contains(char::is_control) => {
-            "has a line break or another control character"
+            "contains a line break or another control character"
         }
         Ok(text) if text.len() > FILE_NAME_BYTES_MAX => "is longer than 255 bytes",
         Ok(text) => return Ok(text),
@@ -153,7 +153,7 @@ pub fn split_path(path: &str) -> Result<Vec<&str>, FormatError> {
     } else if names.contains(&"..") {
         "contains `..`"
     } else if path.contains(char::is_control) {
-        "has a line break or another control character"
+        "contains a line break or another control character"
     } else {
         return Ok(names);
     };

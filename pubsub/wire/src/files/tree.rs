@@ -172,7 +172,7 @@ impl Modes {
         let rows = std::str::from_utf8(content)
             .ok()
             .and_then(|text| text.split_terminator('\n').map(parse_line).collect());
-        rows.map(Self).ok_or(FormatError::Malformed("list of modes"))
+        rows.map(Self).ok_or(FormatError::Malformed("list of file modes"))
     }
 
     /// Encodes the modes as a git blob.

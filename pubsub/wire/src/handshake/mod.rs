@@ -55,8 +55,8 @@ const MINION_CONTEXT: &str = "saltern session minion";
 pub enum HandshakeError {
     /// The peer speaks another version of the session protocol.
     #[error(
-        "the other side speaks session version {found}, this build speaks {SESSION_VERSION}: \
-         upgrade the older one"
+        "the peer uses session protocol version {found}, but this program uses version \
+         {SESSION_VERSION}; upgrade Saltern on the machine with the lower version"
     )]
     Version {
         /// The version that was read.
@@ -64,8 +64,8 @@ pub enum HandshakeError {
     },
     /// The master's CA is not the CA that the minion has pinned.
     #[error(
-        "the master's cluster CA is {found}, this minion trusts only {expected}: \
-         check master and ca_fingerprint"
+        "the master's cluster CA has the fingerprint {found}, but this minion only trusts \
+         {expected}; check `master` and `ca_fingerprint` in the minion's configuration"
     )]
     WrongCa {
         /// The pinned fingerprint.
@@ -74,10 +74,11 @@ pub enum HandshakeError {
         found: Fingerprint,
     },
     /// The master's certificate was not issued by the CA that the master presented.
-    #[error("the master's certificate does not verify under the cluster CA: {0}")]
+    #[error("the master's certificate was not issued by the cluster CA: {0}")]
     NotCertified(SignatureError),
     /// The master has the right CA, but belongs to another cluster.
-    #[error("the master belongs to cluster {found}, this minion to cluster {expected}")]
+    #[error("the master belongs to cluster {found}, but this minion belongs to cluster \
+             {expected}; check `master` in the minion's configuration")]
     WrongCluster {
         /// The minion's cluster.
         expected: ClusterId,
@@ -86,8 +87,9 @@ pub enum HandshakeError {
     },
     /// The master's certificate was issued before a restore or recovery that fenced it.
     #[error(
-        "the master's certificate is of generation {found}, the lowest accepted is {lowest}: \
-         it was fenced off"
+        "the master's certificate predates a restore or recovery of the cluster and is no longer \
+         trusted (generation {found}, minimum {lowest}); stop that master, or join it to the \
+         cluster again"
     )]
     OldGeneration {
         /// The lowest generation that the minion accepts.
@@ -96,7 +98,7 @@ pub enum HandshakeError {
         found: u64,
     },
     /// The peer's handshake signature was not made by the identity key that it claimed.
-    #[error("the {role} did not prove the identity {claimed}")]
+    #[error("the {role} did not prove that it owns the key {claimed}; it may be an impostor")]
     Forged {
         /// The peer's role, `master` or `minion`.
         role: &'static str,
@@ -104,13 +106,14 @@ pub enum HandshakeError {
         claimed: Fingerprint,
     },
     /// A message was modified in transit, or is not a handshake message.
-    #[error("the handshake's message {step} does not decrypt")]
+    #[error("cannot decrypt handshake message {step}: it was altered in transit, or the peer is \
+             not a Saltern program")]
     Tampered {
         /// The number of the handshake message, from 1 to 3.
         step: u8,
     },
     /// A message's payload does not parse.
-    #[error("the handshake's message {step} is malformed: {cause}")]
+    #[error("handshake message {step} is malformed: {cause}")]
     Malformed {
         /// The number of the handshake message, from 1 to 3.
         step: u8,

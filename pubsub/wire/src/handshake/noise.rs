@@ -172,7 +172,7 @@ impl fmt::Debug for Noise {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CipherError {
     /// The message is longer than one Noise message may be.
-    #[error("the message has {len} bytes, the limit is {max}")]
+    #[error("a message of {len} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         /// The length of the message, in bytes.
         len: usize,
@@ -180,7 +180,7 @@ pub enum CipherError {
         max: usize,
     },
     /// The message was modified, repeated or reordered, or belongs to another session.
-    #[error("message {nonce} of the session does not decrypt")]
+    #[error("cannot decrypt message {nonce}: it was altered, repeated or reordered in transit")]
     Tampered {
         /// The number of the message in this direction of the session, counted from 0.
         nonce: u64,

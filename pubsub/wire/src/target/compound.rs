@@ -29,7 +29,8 @@ pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetEr
     match parser.peek() {
         None => Ok(node),
         Some(word) => {
-            Err(word.unexpected("'and', 'or' or the end; for a blank inside a value write ?"))
+            Err(word.unexpected("'and', 'or' or the end of the target; use ? to match a space \
+                                 inside a value"))
         }
     }
 }
@@ -114,7 +115,7 @@ struct Parser<'a, 'b> {
 }
 
 /// A description of the words that can begin an operand, for error messages.
-const OPERAND: &str = "a glob, G@, E@, L@, 'not' or '('";
+const OPERAND: &str = "a glob, G@, E@, L@, I@, J@, 'not' or '('";
 
 impl<'a> Parser<'a, '_> {
     fn peek(&self) -> Option<Word<'a>> {
@@ -263,7 +264,7 @@ fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, 
 
     let body = chars.as_str();
     if body.is_empty() && matches!(engine, 'G' | 'E' | 'L') {
-        return Err(word.unexpected("something after the '@', without a space"));
+        return Err(word.unexpected("a pattern directly after the '@'"));
     }
 
     let unsupported = |meaning| TargetError::Unsupported {
@@ -278,7 +279,7 @@ fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, 
         'G' => compiler.grain(body, position + 2),
         'E' => compiler.regex(body, position + 2),
         'L' => compiler.list(body, position + 2),
-        'P' => Err(unsupported("regular expression over a grain")),
+        'P' => Err(unsupported("grain regular expression")),
         'I' => compiler.pillar(body, position + 2),
         'J' => compiler.pillar_regex(body, position + 2),
         'S' => Err(unsupported("subnet")),

@@ -107,12 +107,12 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
     /// The expression is empty.
-    #[error("the target is empty: write '*' for every minion")]
+    #[error("the target is empty; use '*' to target every minion")]
     Empty,
     /// The expression is longer than [`TARGET_BYTES_MAX`].
     #[error(
-        "the target has {len} bytes, the limit is {TARGET_BYTES_MAX}: target a grain, \
-         or split the job"
+        "the target of {len} bytes exceeds the limit of {TARGET_BYTES_MAX} bytes; target a grain \
+         instead, or split the job"
     )]
     TooLong {
         /// The length of the expression, in bytes.
@@ -120,14 +120,14 @@ pub enum TargetError {
     },
     /// Compiling or matching the target exceeds the budget of steps or memory.
     #[error(
-        "the target is too expensive: it needs {0}; \
-         use fewer or simpler patterns, or name the minions by a list or a label"
+        "the target is too expensive to match: it needs {0}; use fewer or simpler patterns, or \
+         select the minions with a list or a label"
     )]
     TooExpensive(#[from] OverBudget),
     /// One glob is longer than [`TARGET_GLOB_BYTES_MAX`].
     #[error(
-        "the glob {glob:?}… at position {position} has {len} bytes, \
-         the limit is {TARGET_GLOB_BYTES_MAX}: for many names use -L or L@"
+        "the glob {glob:?}… at position {position} of the target has {len} bytes and exceeds the \
+         limit of {TARGET_GLOB_BYTES_MAX}; use -L or L@ to list many minions"
     )]
     GlobTooLong {
         /// The first 20 characters of the glob.
@@ -139,15 +139,16 @@ pub enum TargetError {
     },
     /// Parentheses nest deeper than [`TARGET_DEPTH_MAX`].
     #[error(
-        "the parenthesis at position {position} is nested deeper than {TARGET_DEPTH_MAX}: \
-         take some out"
+        "the parenthesis at position {position} of the target exceeds the nesting limit of \
+         {TARGET_DEPTH_MAX}; remove some parentheses"
     )]
     TooDeep {
         /// The position of the first parenthesis that exceeds the limit.
         position: usize,
     },
     /// The regular expression does not compile.
-    #[error("{expression:?} at position {position} is not a regular expression: {cause}")]
+    #[error("invalid regular expression {expression:?} at position {position} of the target: \
+             {cause}")]
     Regex {
         /// The text of the regular expression.
         expression: String,
@@ -158,8 +159,8 @@ pub enum TargetError {
     },
     /// A grain target lacks the grain's name or the value.
     #[error(
-        "{word:?} at position {position} is not a grain target: write GRAIN:GLOB, \
-         for example os:Debian"
+        "invalid grain target {word:?} at position {position}; use GRAIN:GLOB, for example \
+         os:Debian"
     )]
     Grain {
         /// The text of the grain target.
@@ -169,8 +170,8 @@ pub enum TargetError {
     },
     /// A pillar target lacks the key or the value.
     #[error(
-        "{word:?} at position {position} is not a pillar target: write KEY:PATTERN, \
-         for example role:web"
+        "invalid pillar target {word:?} at position {position}; use KEY:PATTERN, for example \
+         role:web"
     )]
     Pillar {
         /// The text of the pillar target.
@@ -180,12 +181,12 @@ pub enum TargetError {
     },
     /// The target matches on pillar, which only the target of a job may do.
     #[error(
-        "only jobs are targeted by pillar, which is private to each minion: \
-         target a grain or a label"
+        "only jobs can be targeted by pillar, because pillar data is private to each minion; \
+         target a grain or a label instead"
     )]
     PillarIsPrivate,
     /// An item of a list is not a valid minion id.
-    #[error("the list holds at position {position}: {cause}")]
+    #[error("invalid list item at position {position} of the target: {cause}")]
     InvalidListItem {
         /// The position of the item in the expression.
         position: usize,
@@ -194,9 +195,9 @@ pub enum TargetError {
     },
     /// The expression uses one of Salt's matchers that Saltern does not support.
     #[error(
-        "{word:?} at position {position}: {engine}@ ({meaning}) is not supported yet; \
-         there are G@ (grain), E@ (regular expression), L@ (list), \
-         I@ and J@ (pillar) and plain globs"
+        "the matcher {engine}@ ({meaning}) in {word:?} at position {position} of the target is \
+         not supported; use G@ (grain), E@ (regular expression), L@ (list), I@ or J@ (pillar), or \
+         a glob"
     )]
     Unsupported {
         /// The word that uses the matcher.
@@ -210,9 +211,8 @@ pub enum TargetError {
     },
     /// The letter before an `@` does not name any matcher.
     #[error(
-        "{word:?} at position {position}: there is no matcher {engine}@; \
-         there are G@ (grain), E@ (regular expression), L@ (list), \
-         I@ and J@ (pillar) and plain globs"
+        "unknown matcher {engine}@ in {word:?} at position {position} of the target; use G@ \
+         (grain), E@ (regular expression), L@ (list), I@ or J@ (pillar), or a glob"
     )]
     NoSuchEngine {
         /// The word that contains the letter.
@@ -223,7 +223,7 @@ pub enum TargetError {
         engine: char,
     },
     /// A word appears where the grammar does not allow it.
-    #[error("{word:?} at position {position} is out of place: expected {expected}")]
+    #[error("unexpected {word:?} at position {position} of the target: expected {expected}")]
     Unexpected {
         /// The unexpected word.
         word: String,
@@ -233,7 +233,7 @@ pub enum TargetError {
         expected: &'static str,
     },
     /// The expression ends too early.
-    #[error("the target ends after {word:?} at position {position}: expected {expected}")]
+    #[error("the target is incomplete after {word:?} at position {position}: expected {expected}")]
     Unfinished {
         /// The last word.
         word: String,
@@ -243,7 +243,7 @@ pub enum TargetError {
         expected: &'static str,
     },
     /// An opening parenthesis has no closing one.
-    #[error("the parenthesis at position {position} is not closed: add ')'")]
+    #[error("the parenthesis at position {position} of the target is not closed; add ')'")]
     Unclosed {
         /// The position of the opening parenthesis.
         position: usize,

@@ -135,7 +135,7 @@ fn describe_syntax_error(kind: &ErrorKind) -> String {
     if *kind == ErrorKind::UnsupportedLookAround {
         "look-ahead and look-behind are not supported; use -C with 'not' instead".into()
     } else if *kind == ErrorKind::UnsupportedBackreference {
-        "back-references are not supported; write the alternatives out".into()
+        "back-references are not supported; list the alternatives explicitly".into()
     } else {
         kind.to_string()
     }

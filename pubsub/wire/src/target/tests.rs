@@ -155,22 +155,22 @@ fn errors_give_the_position_and_a_remedy() {
         (Regex, "web(?!-a)", &["look-ahead", "not supported", "-C"]),
         (Regex, r"(a)\1", &["back-references", "not supported"]),
         (Regex, "(a{1000}){1000}", &["too expensive", "1024", "KiB of memory"]),
-        (Compound, "web* and P@os:Deb.*", &["P@", "position 10", "not supported yet", "G@"]),
-        (Compound, "I@role:web", &["only jobs are targeted by pillar"]),
-        (Compound, "S@10.0.0.0/8", &["S@", "not supported yet"]),
-        (Compound, "N@group1", &["N@", "node group", "not supported yet"]),
-        (Compound, "J@role", &["is not a pillar target: write KEY:PATTERN"]),
-        (Compound, "R@%cluster", &["R@", "not supported yet"]),
-        (Compound, "g@os:Debian", &["no matcher g@", "G@"]),
-        (Compound, "web* and G@ os:Debian", &["\"G@\"", "position 10", "without a space"]),
-        (Compound, "web* and", &["the target ends after \"and\"", "position 6", "glob"]),
-        (Compound, "and web*", &["\"and\"", "position 1", "out of place"]),
+        (Compound, "web* and P@os:Deb.*", &["P@", "position 10", "is not supported", "G@"]),
+        (Compound, "I@role:web", &["only jobs can be targeted by pillar"]),
+        (Compound, "S@10.0.0.0/8", &["S@", "is not supported"]),
+        (Compound, "N@group1", &["N@", "node group", "is not supported"]),
+        (Compound, "J@role", &["invalid pillar target", "use KEY:PATTERN"]),
+        (Compound, "R@%cluster", &["R@", "is not supported"]),
+        (Compound, "g@os:Debian", &["unknown matcher g@", "G@"]),
+        (Compound, "web* and G@ os:Debian", &["\"G@\"", "position 10", "directly after the '@'"]),
+        (Compound, "web* and", &["the target is incomplete after \"and\"", "position 6", "glob"]),
+        (Compound, "and web*", &["\"and\"", "position 1", "unexpected"]),
         (Compound, "web* or or db*", &["\"or\"", "position 9"]),
         (Compound, "web* db*", &["\"db*\"", "position 6", "'and'"]),
         (Compound, "( web* or db*", &["position 1", "not closed"]),
         (Compound, "web* )", &["\")\"", "position 6"]),
         (Compound, "()", &["\")\"", "position 2"]),
-        (Compound, "not", &["ends after \"not\""]),
+        (Compound, "not", &["incomplete after \"not\""]),
     ] {
         let message = error_message(kind, expression);
         for part in parts {
@@ -189,7 +189,7 @@ fn limits_on_depth_and_length_are_enforced() {
     );
 
     let deep = error_message(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
-    assert!(deep.contains("position 65 is nested deeper than") && deep.contains("32"), "{deep}");
+    assert!(deep.contains("position 65 of the target exceeds the nesting limit") && deep.contains("32"), "{deep}");
 
     // The length of the whole target is limited.
     let names =
@@ -197,7 +197,7 @@ fn limits_on_depth_and_length_are_enforced() {
     assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
 
     let long = error_message(TargetKind::List, &names(6_000));
-    assert!(long.contains("the target has ") && long.contains("65536"), "{long}");
+    assert!(long.contains("the target of ") && long.contains("65536"), "{long}");
 
     // A glob may have exactly the maximum length, but not one byte more.
     assert!(

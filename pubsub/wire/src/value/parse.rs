@@ -13,8 +13,8 @@ use serde_saphyr::{NonFiniteFloatPolicy, Options};
 /// uses YAML aliases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a value nests deeper than {VALUE_DEPTH_MAX} lists and mappings, or has YAML aliases: \
-     flatten it, or quote it as text"
+    "a value uses YAML aliases or exceeds the limit of {VALUE_DEPTH_MAX} levels of nested lists \
+     and mappings; flatten it, or quote it as a string"
 )]
 pub struct TooComplex;
 

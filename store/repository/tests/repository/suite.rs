@@ -186,7 +186,7 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
 
     // These names are not allowed in a tree.
     for (name, expected) in
-        [("..", "leads out"), ("a/b", "leads out"), (".GIT", "reserved"), ("a\nb", "line break")]
+        [("..", "points outside"), ("a/b", "points outside"), (".GIT", "reserved"), ("a\nb", "line break")]
     {
         assert_refused(check(nested(&[name.into()], 1)), expected);
     }

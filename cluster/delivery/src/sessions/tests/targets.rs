@@ -75,7 +75,7 @@ async fn an_invalid_or_expensive_allow_tgt_is_not_stored() {
     assert!(reason.contains("the allow_tgt of f: the target is too expensive"), "{reason}");
 
     let reason = expect_invalid(&mut minion, mine_send(&compound("web* and"))).await;
-    assert!(reason.contains("the allow_tgt of f: the target ends"), "{reason}");
+    assert!(reason.contains("the allow_tgt of f: the target is incomplete"), "{reason}");
     assert_eq!(count_values(&mut minion, Target::glob("*")).await, 0);
 }
 

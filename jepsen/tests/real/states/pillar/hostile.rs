@@ -39,7 +39,7 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
         ensure_refused(
             &thief,
             Call::MineGet { target, function: "leak".into() },
-            "only jobs are targeted by pillar",
+            "only jobs can be targeted by pillar",
         )?;
     }
 

@@ -135,7 +135,7 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "saltern minion label minion-1 'role=a b'",
         64,
-        &["\"a b\" is no value of a label"],
+        &["invalid label value \"a b\""],
     )?;
     lab.retry(
         "saltern minion label minion-1 rack=r7 && salt minion-1 grains.get labels:rack | grep r7",
@@ -200,7 +200,7 @@ fn pillar_can_be_targeted(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
-        &["a target by pillar reads the pillar: a may not run pillar.items"],
+        &["a target by pillar reads the pillar: a is not allowed to run pillar.items"],
     )?;
     let seen = lab.check_output(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");

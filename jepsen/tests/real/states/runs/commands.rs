@@ -198,7 +198,7 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
         ("hash_file salt://large", 0, &sum),
         ("get_file salt://absent /a", 1, ""),
         ("get_file salt://../pillar/top.sls /a", 1, "may lead out of the file root"),
-        ("is_cached 'salt://x?saltenv=../..'", 1, "cannot name an environment"),
+        ("is_cached 'salt://x?saltenv=../..'", 1, "invalid environment name"),
         ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
         ("get_dir /etc /srv", 1, "a directory can only come from salt://"),
         ("recv_chunked /torn %", 1, "chunk is no base64"),

@@ -138,7 +138,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/jobs",
             &["saltern-request: 12"],
             job_body(""),
-            (INVALID, "invalid", "is not a request id: it is 32 hexadecimal digits"),
+            (INVALID, "invalid", ": expected 32 hexadecimal digits"),
         ),
         (
             "POST /v1/jobs",
@@ -168,7 +168,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/jobs",
             &[],
             job_body(r#", "batch": {"size": "0"}"#),
-            (INVALID, "invalid", "is no size of a batch: write a number"),
+            (INVALID, "invalid", "; use a number of minions, or a percentage"),
         ),
         (
             "POST /v1/keys/accept",
@@ -204,13 +204,13 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/tokens",
             &[],
             token_body("a b", 60_000, ""),
-            (INVALID, "invalid", "\"a b\" cannot name a token: use 1 to"),
+            (INVALID, "invalid", "invalid token name \"a b\"; use 1 to"),
         ),
         (
             "POST /v1/tokens",
             &[],
             token_body("a", 60_000, r#", "functions": ["test.*"]"#),
-            (INVALID, "invalid", "the role viewer has no patterns of functions: leave them out"),
+            (INVALID, "invalid", "the role viewer cannot have patterns for functions; remove them"),
         ),
         (
             "DELETE /v1/tokens/absent",

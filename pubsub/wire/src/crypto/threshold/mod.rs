@@ -44,14 +44,15 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
     /// The named input is not a valid scalar or point of the curve.
-    #[error("{0} is not valid on this curve")]
+    #[error("corrupt cryptographic data: {0} is not a valid Ed25519 value")]
     Malformed(&'static str),
     /// The protocol failed, for example because there were too few signers or a signer sent an
     /// invalid reply.
-    #[error("the signers' answers do not make a signature: {0}")]
+    #[error("the masters cannot jointly sign with the cluster's CA key: {0}")]
     Protocol(String),
     /// The partial signature of this master does not match its share.
-    #[error("master {0} gave a wrong part of a signature: if that goes on, remove it")]
+    #[error("master {0} sent an invalid partial signature; if this repeats, remove that master \
+             with `saltern cluster remove`")]
     WrongPart(MasterId),
 }
 
@@ -164,7 +165,7 @@ impl Share {
         scalar
             .filter(|scalar| *scalar != Scalar::ZERO)
             .map(Self::from_scalar)
-            .ok_or(ThresholdError::Malformed("a share"))
+            .ok_or(ThresholdError::Malformed("a key share"))
     }
 
     /// Returns the secret bytes, to be stored on disk.
@@ -315,7 +316,7 @@ impl Holders {
     /// there are too few shares or they do not belong to `key`.
     pub fn check_shares_of(&self, key: &PublicKey) -> Result<(), ThresholdError> {
         let threshold = usize::from(self.threshold);
-        let mismatch = || ThresholdError::Protocol("they are not shares of one key".into());
+        let mismatch = || ThresholdError::Protocol("their key shares do not belong to the same key".into());
         if threshold == 0 || self.shares.len() < threshold {
             return Err(mismatch());
         }
@@ -412,7 +413,7 @@ pub fn commit(
 }
 
 fn malformed_commitment() -> ThresholdError {
-    ThresholdError::Malformed("a commitment")
+    ThresholdError::Malformed("a signing commitment")
 }
 
 impl SigningRound<'_> {
@@ -462,7 +463,7 @@ impl SigningRound<'_> {
             .serialize();
         part.try_into()
             .map(PartialSignature)
-            .map_err(|_| ThresholdError::Malformed("a part of a signature"))
+            .map_err(|_| ThresholdError::Malformed("a partial signature"))
     }
 
     /// Combines the partial signatures of all signers into an ordinary ed25519 signature.

@@ -171,7 +171,7 @@ fn invalid_share_bytes_are_rejected_and_debug_hides_the_secret() {
     for bytes in [[0; 32], [0xff; 32]] {
         assert_eq!(
             Share::from_bytes(&Zeroizing::new(bytes)),
-            Err(ThresholdError::Malformed("a share"))
+            Err(ThresholdError::Malformed("a key share"))
         );
     }
 
