@@ -1,10 +1,12 @@
-# Every master's process ends at once. A drill cannot take the power away: what the kernel holds for the disks survives here.
+# Crashes every master's process at the same time. This is not a power failure: data in the kernel's
+# page cache survives.
 id: all-masters-crash
 drill: D13
 title: All masters crash at once
 hypothesis: >-
-  While no master runs, nothing is acknowledged. When they are back they elect a leader by themselves, hold everything that was
-  acknowledged, and minions deliver what they finished meanwhile.
+  While no master is running, no write is acknowledged. After they restart, the masters elect a
+  leader automatically and still have every acknowledged write. Minions deliver the returns of jobs
+  that finished during the outage.
 preconditions: { below_quorum: true }
 actions:
   - { do: crash, target: all, for_ms: 8000 }

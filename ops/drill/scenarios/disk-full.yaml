@@ -1,10 +1,12 @@
-# The leader's disk seems to run out of room, in two steps. No byte is written for it: the product's own guard is told.
+# Simulates a low and then a full disk on the leader. Nothing is written to fill the disk: the
+# master's free-space check is overridden.
 id: disk-full
 drill: D8
-title: The leader's disk fills
+title: The leader's disk fills up
 hypothesis: >-
-  A master that runs out of room says so early and gives the leadership to one that has some. One full disk does not stop the cluster, and when
-  there is room again it goes on by itself.
+  A master that is running out of disk space warns early and transfers leadership to a master with
+  free space. One full disk does not stop the cluster. The master resumes automatically when space
+  is available again.
 preconditions: { masters_min: 3 }
 actions:
   - { do: disk, target: leader, level: low, for_ms: 25000 }

@@ -1,9 +1,9 @@
-# A master's minions and leadership leave it in order, and may come back.
+# Moves the leader's minions and its leadership to other masters, and then undrains it.
 id: drain
 title: The leader is drained
 hypothesis: >-
-  Minions are asked to move one after the other and have a new master before they leave the old one; leadership is handed over;
-  no client that waits for a job notices.
+  Minions move one at a time, and connect to a new master before they leave the old one. Leadership
+  is transferred. Clients that are waiting for a job are not affected.
 preconditions: { masters_min: 2 }
 actions:
   - { do: drain, target: leader, for_ms: 45000 }

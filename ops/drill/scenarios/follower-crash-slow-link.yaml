@@ -1,11 +1,12 @@
-# D3 speaks of a slow disk. What can be done on any real cluster without root is a slow way: the majority has to wait for it alike.
-# More than 25 ms would be another distance: the profile `auto` would follow it, and masters would start anew for that.
+# Uses a slow link in place of a slow disk. A link can be delayed on any cluster without root, and
+# it holds up the majority in the same way. Keep the delay at 25 ms or less: above that, the profile
+# `auto` would switch to other timings and the masters would restart.
 id: follower-crash-slow-link
 drill: D3
-title: A follower crashes while another answers late
+title: A follower crashes while the link to another is slow
 hypothesis: >-
-  With one follower gone, every write waits for the one that is left, and takes as much longer as that one is late. The leader
-  stays, and nothing is lost.
+  With one follower down, every write waits for the remaining follower and is slower by the delay of
+  the link. The leader does not change, and nothing is lost.
 preconditions: { masters_min: 3 }
 actions:
   - { do: slow, target: leader, delay_ms: 20, for_ms: 25000 }

@@ -1,10 +1,11 @@
-# The leader's process ends at once, in the middle of whatever it does, as by kill -9 or a panic of its kernel.
+# Stops the leader's process without warning, as `kill -9` would.
 id: leader-crash
 drill: D1
 title: The leader crashes
 hypothesis: >-
-  Another master leads within a few election timeouts. Writes pause for that long, its minions attach elsewhere, and nothing
-  that was acknowledged is lost or done twice. The master comes back as a follower.
+  Another master becomes the leader within a few election timeouts, and writes pause until then. The
+  crashed master's minions connect to other masters. Nothing that was acknowledged is lost or runs
+  twice. The crashed master comes back as a follower.
 preconditions: { masters_min: 3 }
 actions:
   - { do: crash, target: leader, for_ms: 20000 }

@@ -1,10 +1,12 @@
-# The leader stands still with its connections open: harder to notice than a crash, because nothing is closed.
+# Pauses the leader's process. This is harder to detect than a crash, because its connections stay
+# open.
 id: leader-freeze
 drill: D2
-title: The leader stands still for 30 s
+title: The leader freezes for 30 s
 hypothesis: >-
-  The others elect a leader although no connection was closed. When the frozen one goes on it finds out that it leads no more
-  before it answers any request, and serves nothing old as new.
+  The other masters elect a new leader even though no connection was closed. When the frozen master
+  resumes, it learns that it is no longer the leader before it responds to any request, and does not
+  present stale data as current.
 preconditions: { masters_min: 3 }
 actions:
   - { do: freeze, target: leader, for_ms: 30000 }

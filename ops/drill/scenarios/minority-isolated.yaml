@@ -1,10 +1,12 @@
-# The leader and as many others as may be lost are cut off from the rest, but not from their minions and operators.
+# Cuts off the largest possible minority of the masters, including the leader, from the other
+# masters. Minions and operators can still reach them.
 id: minority-isolated
 drill: D5
-title: A minority with the leader is isolated
+title: A minority that includes the leader is isolated
 hypothesis: >-
-  The majority elects a leader. The isolated masters acknowledge nothing and say so; their minions find a master that works, and
-  what they returned meanwhile is neither lost nor done twice.
+  The majority elects a new leader. The isolated masters refuse writes with an error, and their
+  minions move to a working master. Returns that were sent during the partition are neither lost nor
+  duplicated.
 preconditions: { masters_min: 3 }
 actions:
   - { do: cut, target: leader-minority, for_ms: 25000 }

@@ -1,9 +1,11 @@
-# A master hears the others, and they do not hear it: half a partition, which heartbeats in one direction only do not notice.
+# Creates a one-way partition: the leader receives messages from the other masters, but they receive
+# none from it.
 id: one-way-cut
 drill: D5
-title: The leader hears and is not heard
+title: The leader can receive but cannot send
 hypothesis: >-
-  A leader that no follower hears is replaced although it hears them all, and steps down because no majority answers it.
+  The followers elect a new leader, even though their messages still reach the old one. The old
+  leader steps down because no majority responds to it.
 preconditions: { masters_min: 3 }
 actions:
   - { do: cut, target: leader, direction: out, for_ms: 20000 }

@@ -1,10 +1,11 @@
-# All masters of the smallest region that the leader is not in vanish: from the others and from their minions.
+# Cuts off all masters in one region from the other masters and from their minions. The drill
+# chooses the smallest region that does not contain the leader.
 id: region-lost
 drill: D4
 title: A region is lost
 hypothesis: >-
-  The rest is a majority and goes on without a pause worth naming. Minions of the lost region attach elsewhere, and its masters
-  catch up when they are back.
+  The remaining masters are a majority and continue without a significant pause. Minions of the lost
+  region connect to other masters. The region's masters catch up when they are reachable again.
 preconditions: { masters_min: 3 }
 actions:
   - { do: cut, target: other-region, minions: true, for_ms: 30000 }

@@ -1,10 +1,11 @@
-# A backup is unproven until it was restored: into an empty cluster on this machine, which is compared and thrown away.
+# Tests a backup by restoring it into a temporary cluster on this machine. The drill compares that
+# cluster with the original, and then deletes it.
 id: restore-backup
 drill: D12
 title: A backup is restored and compared
 hypothesis: >-
-  A backup taken under load is whole, a new cluster can be made of it, and that one holds the keys, the settings and the jobs that
-  this one held at the backup's point of the log.
+  A backup that is taken under load is intact and can be restored. The restored cluster has the
+  keys, settings and jobs that the original had when the backup was taken.
 actions:
   - { do: restore }
 objectives: { write_gap_ms: 3000 }

@@ -1,10 +1,11 @@
-# A key is revoked while a master is cut off and has just started anew: it holds the old truth and must not act on it.
+# Revokes a key while one master is cut off and has just restarted. That master has outdated cluster
+# state and must not act on it.
 id: revoke-in-partition
 drill: D14
 title: A key is revoked during a partition
 hypothesis: >-
-  A master that starts while it is cut off cannot know which keys are still accepted, and lets no minion in. The revoked minion finds
-  no master that serves it.
+  A master that starts while it is cut off cannot know which keys are still accepted, so it admits
+  no minions. No master serves the minion whose key was revoked.
 preconditions: { masters_min: 3 }
 actions:
   - { do: cut, target: follower, held_by: others, for_ms: 25000 }

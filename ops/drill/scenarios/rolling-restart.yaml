@@ -1,9 +1,10 @@
-# Every master ends in order and starts again, one after the other, the leader last: what an upgrade does.
+# Restarts every master gracefully, one at a time and the leader last, as an upgrade does.
 id: rolling-restart
 drill: D6
 title: Rolling restart
 hypothesis: >-
-  Leadership is handed over before it is missed, minions move before their master ends, and no client that waits for a job notices.
+  The leader transfers leadership before it stops, and minions move before their master stops.
+  Clients that are waiting for a job are not affected.
 preconditions: { masters_min: 3 }
 actions:
   - { do: restart, target: each }

@@ -1,9 +1,9 @@
-# The state secret is replaced while the cluster works.
+# Replaces the cluster encryption key while the cluster is in use.
 id: rotate-secret
 drill: D17
-title: The state secret rotates under load
+title: The cluster encryption key is rotated under load
 hypothesis: >-
-  Every master holds the new secret before it is in force; writes and jobs do not notice.
+  Every master receives the new key before it is used. Writes and jobs are not affected.
 actions:
   - { do: rotate_secret }
   - { do: wait, for_ms: 5000 }

@@ -1,9 +1,10 @@
-# The master with the most minions dies, and all of them come to the others at once.
+# Crashes the master with the most minions, so that they all reconnect to the other masters at once.
 id: stampede
 drill: D15
 title: The master with the most minions crashes
 hypothesis: >-
-  The others let the orphaned minions in at the pace that they can bear; other jobs and writes go on meanwhile.
+  The other masters admit the reconnecting minions at a rate that they can handle. Jobs and writes
+  continue in the meantime.
 preconditions: { masters_min: 3, minions_min: 1 }
 actions:
   - { do: crash, target: most-minions, for_ms: 30000 }

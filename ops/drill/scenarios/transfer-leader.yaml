@@ -1,8 +1,9 @@
-# Leadership goes over in order: the smallest change of all, and the first drill to make.
+# Transfers leadership gracefully. This is the least disruptive drill, so run it first.
 id: transfer-leader
-title: Leadership is handed over
+title: Leadership is transferred
 hypothesis: >-
-  Another master leads at once, without an election timeout: writes pause for less than a second, and no minion moves.
+  Another master becomes the leader immediately, without waiting for an election timeout. Writes
+  pause for less than a second, and no minion moves.
 preconditions: { masters_min: 2 }
 actions:
   - { do: transfer }

@@ -88,7 +88,7 @@ impl StepExecutor {
             self.context.remark(step.description.clone()).await;
             if let Err(error) = self.perform_step(step, &mut fault_tasks).await {
                 self.fail(AbortReason::Action(format!("{}: {error}", step.description)));
-                self.context.remark(format!("that could not be done: {error}")).await;
+                self.context.remark(format!("the step failed: {error}")).await;
                 break;
             }
         }
@@ -144,7 +144,8 @@ impl StepExecutor {
         if !self.floor.tolerates(&all_down) {
             let already_down: Vec<String> = already_down.into_iter().collect();
             return Err(step_error(format!(
-                "{} not back yet, and too few voters would be left",
+                "too few voters would be left, because masters from an earlier step are still \
+                 down ({}); increase the time between the steps",
                 already_down.join(", ")
             )));
         }
@@ -189,9 +190,10 @@ impl StepExecutor {
                 downed.mark_up(std::slice::from_ref(&master_name));
 
                 let message = match to_ms {
-                    Some(_) => format!("{master_name} is back"),
+                    Some(_) => format!("master {master_name} is running again"),
                     None => {
-                        format!("{master_name} is not back {} s later", COMEBACK_TIMEOUT.as_secs())
+                        format!("master {master_name} did not come back within {} s; check its \
+                                 service and its log", COMEBACK_TIMEOUT.as_secs())
                     }
                 };
                 watcher.remark(message).await;
@@ -256,7 +258,7 @@ impl StepExecutor {
                 downed.mark_up(&step.masters);
             }
 
-            watcher.remark(format!("over: {}", step.description)).await;
+            watcher.remark(format!("fault ended: {}", step.description)).await;
             let kind = step.kind.name().to_owned();
             let masters = step.masters.clone();
             let words = step.description.clone();
@@ -282,14 +284,15 @@ impl StepExecutor {
 
             let kind = "restart".to_owned();
             let masters = vec![master_name.clone()];
-            let words = format!("{master_name} was restarted in order");
+            let words = format!("master {master_name} was restarted gracefully");
             self.context
                 .record(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
                 .await;
 
             if to_ms.is_none() {
                 let message = format!(
-                    "{master_name} did not come back within {} s: the others are left as they are",
+                    "master {master_name} did not come back within {} s, so no further master is \
+                     restarted; check its service and its log",
                     COMEBACK_TIMEOUT.as_secs()
                 );
                 return Err(step_error(message));
@@ -303,7 +306,7 @@ impl StepExecutor {
                     .await
             {
                 return Err(step_error(format!(
-                    "after the restart of {master_name} the cluster is not well: {problem}"
+                    "the cluster is unhealthy after the restart of {master_name}: {problem}"
                 )));
             }
         }
@@ -322,7 +325,7 @@ impl StepExecutor {
             client.post::<_, TransferResponse>("/v1/cluster/transfer-leader", &request),
         )
         .await?;
-        self.context.remark(format!("{} leads", response.value.to)).await;
+        self.context.remark(format!("{} is now the leader", response.value.to)).await;
         self.record_completed_step(from_ms, step, vec![response.value.to]).await;
         Ok(())
     }
@@ -428,7 +431,8 @@ impl StepExecutor {
 
         let timed_out = || {
             step_error(format!(
-                "not every master holds the secret number {target_epoch} after {} s",
+                "cluster encryption key number {target_epoch} did not reach every master within \
+                 {} s; check `saltern cluster status`",
                 SETTLE_TIMEOUT.as_secs()
             ))
         };
@@ -437,7 +441,7 @@ impl StepExecutor {
             tokio::time::timeout(SETTLE_TIMEOUT, distributed).await.map_err(|_| timed_out())?;
         self.context
             .remark(format!(
-                "the secret number {} is in force on {}",
+                "cluster encryption key number {} is in use on {}",
                 view.epoch,
                 view.holders.join(", ")
             ))
@@ -452,7 +456,8 @@ impl StepExecutor {
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.revocable_minion.clone() else {
             // The operator did not pass `--sacrifice`.
-            return Err(step_error("no minion is given up".into()));
+            return Err(step_error("the scenario revokes a minion's key, but no minion was chosen; \
+                                 pass --sacrifice MINION".into()));
         };
 
         // Find the minion's accepted key.
@@ -466,7 +471,8 @@ impl StepExecutor {
             .into_iter()
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
         let Some(key) = accepted else {
-            return Err(step_error(format!("the key of {minion} is not accepted")));
+            return Err(step_error(format!("cannot revoke the key of minion {minion}: it is not accepted; \
+                                 pass an accepted minion to --sacrifice")));
         };
 
         // Register the undo first, so that the key is restored even if this program dies.

@@ -177,7 +177,7 @@ pub async fn with_request_timeout<T>(
     match tokio::time::timeout(timeout, request).await {
         Ok(result) => result,
         Err(_) => {
-            let message = format!("no answer within {} ms", timeout.as_millis());
+            let message = format!("the request to a master timed out after {} ms", timeout.as_millis());
             Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
         }
     }
@@ -195,7 +195,7 @@ mod tests {
         )
         .await;
         let error = late.expect_err("no master answers");
-        assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
+        assert!(error.to_string().contains("timed out after 1 ms"), "{error}");
         assert!(matches!(
             error,
             ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown

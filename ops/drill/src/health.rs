@@ -29,24 +29,24 @@ pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<
             client.get::<ClusterStatus>("/v1/cluster/status", ""),
         )
         .await;
-        let status = response.map_err(|error| format!("{name} does not answer: {error}"))?.value;
+        let status = response.map_err(|error| format!("cannot get the status of master {name}: {error}"))?.value;
         if !status.quorum {
-            return Err(format!("{name} has no contact to a majority"));
+            return Err(format!("master {name} cannot reach a majority of the voters"));
         }
 
-        leaders.insert(status.leader.clone().ok_or_else(|| format!("{name} knows no leader"))?);
+        leaders.insert(status.leader.clone().ok_or_else(|| format!("master {name} reports that there is no leader"))?);
         if let Some(unreachable) = status.members.iter().find(|member| !member.reachable) {
-            return Err(format!("{name} does not reach {}", unreachable.name));
+            return Err(format!("master {name} cannot reach master {}", unreachable.name));
         }
         if let Some(behind) =
             status.members.iter().find(|member| member.lag.is_some_and(|lag| lag > LAG_MAX))
         {
-            return Err(format!("{} is {} entries behind", behind.name, behind.lag.unwrap_or(0)));
+            return Err(format!("master {} is {} log entries behind the leader", behind.name, behind.lag.unwrap_or(0)));
         }
 
         if minions_min.is_some_and(|minions_min| status.minions_connected < minions_min) {
             return Err(format!(
-                "{} minions are connected, {} were before",
+                "the number of connected minions is {}, down from {} before the drill",
                 status.minions_connected,
                 minions_min.unwrap_or(0)
             ));
@@ -56,7 +56,7 @@ pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<
     match leaders.len() {
         1 => Ok(()),
         _ => Err(format!(
-            "masters name different leaders: {}",
+            "the masters disagree about which one is the leader: {}",
             leaders.into_iter().collect::<Vec<_>>().join(", ")
         )),
     }
@@ -71,7 +71,7 @@ pub async fn wait_until_healthy(
     timeout: Duration,
     minions_min: Option<u64>,
 ) -> Result<(), String> {
-    let mut last_problem = "not checked yet".to_owned();
+    let mut last_problem = "the first health check did not finish".to_owned();
     let poll = async {
         while let Err(problem) = check(clients, minions_min).await {
             last_problem = problem;

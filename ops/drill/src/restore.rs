@@ -84,7 +84,7 @@ pub async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
     let before = ComparedData::fetch(&mut context.clients.any()).await?;
     let archive = dir.path().join("archive");
     let bytes = download(&mut context.clients.any(), &archive).await?;
-    context.remark(format!("the backup has {bytes} bytes")).await;
+    context.remark(format!("downloaded a backup of {bytes} bytes")).await;
     let after = ComparedData::fetch(&mut context.clients.any()).await?;
 
     // Restore the backup into a scratch master, start it and read its data.
@@ -116,13 +116,13 @@ pub async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
     let (compared, mut differences) = compare(&before, &after, &restored_data);
     if scratch_status.jobs_open != 0 {
         differences
-            .push(format!("{} jobs are open that should be cancelled", scratch_status.jobs_open));
+            .push(format!("the restore should have cancelled all open jobs, but left {} open", scratch_status.jobs_open));
     }
 
     let at_ms = context.elapsed_ms();
     context
         .remark(format!(
-            "restored and compared: {}; {} differ",
+            "restored the backup and compared it with the cluster ({}); differences: {}",
             compared.join(", "),
             differences.len()
         ))
@@ -160,7 +160,8 @@ async fn wait_until_serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
     let served = tokio::time::timeout(STARTUP_TIMEOUT, poll).await;
     served.map_err(|_| {
         format!(
-            "the restored cluster does not serve after {} s: {last_problem}",
+            "the cluster restored from the backup did not become ready within {} s: \
+             {last_problem}",
             STARTUP_TIMEOUT.as_secs()
         )
     })
@@ -191,7 +192,7 @@ fn compare(
                 .intersection(after)
                 .filter(is_comparable)
                 .filter(|item| !restored.contains(*item))
-                .map(|item| format!("the {kind} {item} is missing")),
+                .map(|item| format!("{kind} {item} is missing")),
         );
 
         if kind == "key" {
@@ -200,7 +201,7 @@ fn compare(
                 restored
                     .iter()
                     .filter(|item| !known.contains(item))
-                    .map(|item| format!("the {kind} {item} was never there")),
+                    .map(|item| format!("{kind} {item} does not exist in the original cluster")),
             );
         }
     }
@@ -209,21 +210,21 @@ fn compare(
         let known = [before.settings.get(name), after.settings.get(name)];
         if !known.contains(&Some(value)) {
             let before = known[0].cloned().unwrap_or(Value::Null);
-            differences.push(format!("the setting {name} is {value} and was {before}"));
+            differences.push(format!("setting {name} is {value} instead of {before}"));
         }
     }
 
     let compared = vec![
-        format!("{} keys", restored.keys.len()),
-        format!("{} settings", restored.settings.len()),
-        format!("{} jobs", restored.jobs.len()),
+        format!("keys: {}", restored.keys.len()),
+        format!("settings: {}", restored.settings.len()),
+        format!("jobs: {}", restored.jobs.len()),
     ];
     (compared, differences)
 }
 
 /// Downloads a backup of the cluster into `file` and returns its size in bytes.
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
-    let file_error = |error: std::io::Error| format!("{}: {error}", file.display());
+    let file_error = |error: std::io::Error| format!("cannot write the backup to {}: {error}", file.display());
     let mut reply = with_request_timeout(STEP_TIMEOUT, client.download("/v1/snapshot"))
         .await
         .map_err(|error| error.to_string())?;
@@ -232,9 +233,10 @@ async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
     loop {
         let chunk = tokio::time::timeout(STEP_TIMEOUT, reply.chunk())
             .await
-            .map_err(|_| "the backup stands still".to_owned())?;
+            .map_err(|_| "the download of the backup timed out because the master stopped sending \
+                          data".to_owned())?;
         let Some(chunk) = chunk else { return Ok(bytes) };
-        let chunk = chunk.map_err(|error| format!("the backup broke off: {error:?}"))?;
+        let chunk = chunk.map_err(|error| format!("the download of the backup was interrupted: {error:?}"))?;
         bytes += chunk.len() as u64;
         out.write_all(&chunk).map_err(file_error)?;
     }
@@ -263,13 +265,13 @@ mod tests {
         let (_, differences) = compare(&before, &after, &content(&["a", "x"], &["1"], 7));
         assert_eq!(differences.len(), 4, "{differences:?}");
         assert!(
-            differences[0].contains("the key b is missing")
-                && differences[1].contains("x was never there"),
+            differences[0].contains("key b is missing")
+                && differences[1].contains("x does not exist in the original cluster"),
             "{differences:?}"
         );
         assert!(
-            differences[2].contains("the job 2")
-                && differences[3].contains("job_ttl_ms is 7 and was 5"),
+            differences[2].contains("job 2")
+                && differences[3].contains("job_ttl_ms is 7 instead of 5"),
             "{differences:?}"
         );
     }

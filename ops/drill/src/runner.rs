@@ -269,7 +269,7 @@ impl DrillRunner {
         context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Injection }).await;
         tokio::select! {
             () = executor.perform(&self.plan.steps) => {}
-            () = abort.cancelled() => context.remark("broken off: everything is undone now").await,
+            () = abort.cancelled() => context.remark("drill aborted; undoing all faults and changes").await,
         }
     }
 
@@ -305,7 +305,8 @@ impl DrillRunner {
         context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Tally }).await;
         let jobs = async { while probe_tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(LAST_JOBS_TIMEOUT, jobs).await.is_err() {
-            context.remark("some canary jobs were not settled in time").await;
+            context.remark("timed out waiting for the last test jobs to finish; checking the \
+                            results so far").await;
         }
 
         unacknowledged
@@ -338,7 +339,7 @@ impl DrillRunner {
                         .await
                     {
                         Ok(view) if view.faults.is_empty() => drop(unconfirmed.remove(&name)),
-                        Ok(_) => last_problem = format!("{name} still suffers a fault"),
+                        Ok(_) => last_problem = format!("a fault is still active on master {name}"),
                         Err(error) => match self.clients.view(&name).await {
                             Ok(view) if view.faults.is_empty() => drop(unconfirmed.remove(&name)),
                             Ok(_) | Err(_) => last_problem = format!("{name}: {error}"),
@@ -353,7 +354,7 @@ impl DrillRunner {
         if tokio::time::timeout(UNDO_TIMEOUT, revert_all).await.is_err() {
             context
                 .remark(format!(
-                    "the undo is not acknowledged by {}",
+                    "no confirmation that the faults were undone on {}",
                     unconfirmed.iter().cloned().collect::<Vec<_>>().join(", ")
                 ))
                 .await;
@@ -394,7 +395,7 @@ impl NoteRecorder<'_> {
             }
             Note::Remark { at_ms, words } => self.observer.on_message(*at_ms, words),
             Note::Unwell { at_ms, words } => {
-                self.observer.on_message(*at_ms, &format!("not well again: {words}"))
+                self.observer.on_message(*at_ms, &format!("the cluster did not recover: {words}"))
             }
             Note::Fault { .. }
             | Note::Write { .. }

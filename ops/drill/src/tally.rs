@@ -151,8 +151,8 @@ async fn run_on_minion(
         Some(returned) if returned.success => {
             Ok(returned.value.as_str().unwrap_or_default().to_owned())
         }
-        Some(returned) => Err(format!("it said {}", returned.value)),
-        None => Err("it returned nothing".into()),
+        Some(returned) => Err(format!("the command failed with {}", returned.value)),
+        None => Err("the minion did not return a result".into()),
     }
 }
 

@@ -401,7 +401,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     assert!(
         report["findings"]["lost"][1][0]
             .as_str()
-            .is_some_and(|words| words.contains("its return is not there")),
+            .is_some_and(|words| words.contains("no master has its return")),
         "{report:#}"
     );
 
@@ -495,7 +495,7 @@ async fn however_the_coordinator_exits_all_its_faults_are_undone() -> anyhow::Re
     );
 
     let report: Value = serde_json::from_slice(&output.stdout)?;
-    assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
+    assert_eq!(report["aborted"], "the operator interrupted the drill", "{report:#}");
     wait_for_key_state(&test_cluster, KeyState::Accepted).await?;
 
     // Repeating an undo succeeds, because the reply to the first attempt may have been lost. An

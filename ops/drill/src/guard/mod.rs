@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub enum AbortReason {
     /// Too many of the drill's test writes and reads kept failing after the faults were undone.
     #[error(
-        "{percent} % of the canary operations failed over {seconds} s, more than {most} %, \
-         with no fault in force"
+        "{percent}% of the drill's test operations failed over {seconds} s although no fault was \
+         active (the limit is {most}%)"
     )]
     Errors {
         /// The percentage of operations that failed.
@@ -32,8 +32,8 @@ pub enum AbortReason {
     },
     /// No write was acknowledged for more than twice the longest pause that the scenario allows.
     #[error(
-        "no write was acknowledged for {gap_ms} ms, more than twice the objective of \
-         {objective_ms} ms"
+        "no write was acknowledged for {gap_ms} ms, which is more than twice the scenario's \
+         objective of {objective_ms} ms"
     )]
     WriteGap {
         /// The time since the last acknowledged write, in milliseconds.
@@ -44,7 +44,8 @@ pub enum AbortReason {
     /// Fewer than a majority of the voters were healthy, because of a failure that the drill did
     /// not cause.
     #[error(
-        "{healthy} of {voters} voters are well (not: {}), a majority is {majority}",
+        "too few voters are healthy: {healthy} of {voters}, and a majority is {majority} \
+         (unhealthy: {})",
         missing.join(", ")
     )]
     Quorum {
@@ -58,7 +59,8 @@ pub enum AbortReason {
         missing: Vec<String>,
     },
     /// Two masters have different replicated state at the same log index.
-    #[error("the states of {one} and {other} differ at entry {entry}")]
+    #[error("masters {one} and {other} have different cluster state at log index {entry}, which \
+             indicates a bug or corrupt data")]
     StateMismatch {
         /// The master whose state hash was seen first.
         one: String,
@@ -68,10 +70,11 @@ pub enum AbortReason {
         entry: u64,
     },
     /// The named master quarantined itself, because its data may be corrupt.
-    #[error("{0} quarantined itself")]
+    #[error("master {0} quarantined itself because its data may be corrupt; check its log")]
     Quarantine(String),
     /// A master's disk has too little free space.
-    #[error("the disk of {master} has {percent} % of its reserve left, less than {least} %")]
+    #[error("master {master} is low on disk space: its free space is {percent}% of the configured \
+             reserve, and the scenario requires {least}%")]
     LowDiskSpace {
         /// The master whose disk is low on space.
         master: String,
@@ -82,16 +85,16 @@ pub enum AbortReason {
         least: u64,
     },
     /// A fault or change could not be undone. The string describes which.
-    #[error("the undo was not acknowledged: {0}")]
+    #[error("cannot confirm that the drill's changes were undone: {0}")]
     Undo(String),
     /// A step of the scenario could not be performed. The string names the step and the error.
-    #[error("an action could not be performed: {0}")]
+    #[error("a step of the scenario failed: {0}")]
     Action(String),
     /// The cluster was unhealthy before any fault was injected. The string describes the problem.
-    #[error("the steady state did not hold: {0}")]
+    #[error("the cluster was unhealthy before any fault was injected: {0}")]
     Steady(String),
     /// The operator interrupted the drill.
-    #[error("the operator broke it off")]
+    #[error("the operator interrupted the drill")]
     Operator,
 }
 

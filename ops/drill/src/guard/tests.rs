@@ -250,14 +250,15 @@ fn abort_reasons_have_messages_with_their_figures() {
     for (reason, expected) in [
         (
             AbortReason::WriteGap { gap_ms: 9, objective_ms: 4 },
-            "no write was acknowledged for 9 ms, more than twice the objective of 4 ms",
+            "no write was acknowledged for 9 ms, which is more than twice the scenario's objective of 4 ms",
         ),
-        (quorum, "1 of 3 voters are well (not: m1, m3), a majority is 2"),
-        (hashes, "the states of m1 and m3 differ at entry 7"),
-        (AbortReason::Undo("m2 is silent".into()), "the undo was not acknowledged: m2 is silent"),
-        (AbortReason::Action("x".into()), "an action could not be performed: x"),
-        (AbortReason::Steady("m2 is silent".into()), "the steady state did not hold: m2 is silent"),
-        (AbortReason::Operator, "the operator broke it off"),
+        (quorum, "too few voters are healthy: 1 of 3, and a majority is 2 (unhealthy: m1, m3)"),
+        (hashes, "masters m1 and m3 have different cluster state at log index 7, which indicates a bug \
+             or corrupt data"),
+        (AbortReason::Undo("m2 is silent".into()), "cannot confirm that the drill's changes were undone: m2 is silent"),
+        (AbortReason::Action("x".into()), "a step of the scenario failed: x"),
+        (AbortReason::Steady("m2 is silent".into()), "the cluster was unhealthy before any fault was injected: m2 is silent"),
+        (AbortReason::Operator, "the operator interrupted the drill"),
     ] {
         let message = reason.to_string();
         assert!(message.contains(expected), "{message}");

@@ -62,7 +62,8 @@ pub(super) fn find_lost_writes(notes: &[Note], lost: &mut Examples) {
     for write in &acked {
         if let Some(other) = value_by_entry.insert(write.entry, write.value) {
             lost.add(format!(
-                "the writes {other} and {} were both acknowledged at entry {}",
+                "test writes {other} and {} were both acknowledged at log index {}, so one of \
+                 them was lost",
                 write.value, write.entry
             ));
         }
@@ -87,8 +88,8 @@ pub(super) fn find_lost_writes(notes: &[Note], lost: &mut Examples) {
 
         if let Some(highest) = highest.filter(|highest| highest.entry > write.entry) {
             lost.add(format!(
-                "the write {} was acknowledged at entry {}, and the later write {} at entry {}: \
-                 the log went back",
+                "test write {} was acknowledged at log index {}, but the later write {} at the \
+                 lower index {}, so log entries were lost",
                 highest.value, highest.entry, write.value, write.entry
             ));
         }
@@ -150,8 +151,8 @@ fn find_stale_reads(notes: &[Note], acked: &[AckedWrite], lost: &mut Examples) {
 
         if !is_fresh {
             lost.add(format!(
-                "{master} answered a confirmed read with {value} after the write {} was \
-                 acknowledged at entry {}",
+                "stale read: master {master} returned {value} for a consistent read after test \
+                 write {} was acknowledged at log index {}",
                 newest.value, newest.entry
             ));
         }
@@ -178,7 +179,7 @@ pub(super) fn check_jobs(
     for note in notes {
         if let Note::Ran { minion, jobs, failed } = note {
             if let Some(error) = failed {
-                unknown.push(format!("the notes of {minion} could not be read: {error}"));
+                unknown.push(format!("cannot read the list of test jobs that minion {minion} ran: {error}"));
                 continue;
             }
 
@@ -186,7 +187,7 @@ pub(super) fn check_jobs(
             for (jid, times) in jobs {
                 executions.insert((minion, jid), *times);
                 if *times > 1 {
-                    duplicated.add(format!("{minion} ran the job {jid} {times} times"));
+                    duplicated.add(format!("minion {minion} ran job {jid} {times} times instead of once"));
                 }
             }
         }
@@ -212,12 +213,12 @@ pub(super) fn check_jobs(
         counts.jobs += 1;
         counts.returns_due += targeted.len() as u64;
         let Some(records) = records_by_job.get(jid.as_str()) else {
-            unknown.push(format!("no master could be asked about the job {jid}"));
+            unknown.push(format!("cannot check job {jid}: no master responded"));
             continue;
         };
 
         for (master, ..) in records.iter().filter(|(_, known, ..)| !known) {
-            lost.add(format!("the job {jid} was acknowledged, and {master} does not know it"));
+            lost.add(format!("job {jid} was acknowledged, but master {master} has no record of it"));
         }
 
         for minion in targeted {
@@ -238,7 +239,8 @@ pub(super) fn check_jobs(
                     && !executions.contains_key(&(minion, jid))
                 {
                     lost.add(format!(
-                        "{minion} returned the job {jid}, and has no note of having run it"
+                        "minion {minion} returned a result for job {jid}, but has no record of \
+                         running it"
                     ));
                 }
                 continue;
@@ -250,14 +252,14 @@ pub(super) fn check_jobs(
                 .flat_map(|(.., missing)| missing.iter())
                 .find(|(name, _)| name == minion);
 
-            let reason = reason.map_or("no reason is given", |(_, reason)| reason.as_str());
+            let reason = reason.map_or("no reason was reported", |(_, reason)| reason.as_str());
             if masters_with_return > 0 {
                 lost.add(format!(
-                    "{minion}'s return of the job {jid} is at some masters only: {reason}"
+                    "only some masters have the return of minion {minion} for job {jid}: {reason}"
                 ));
             } else if executions.contains_key(&(minion.as_str(), jid.as_str())) {
                 lost.add(format!(
-                    "{minion} ran the job {jid}, and its return is not there: {reason}"
+                    "minion {minion} ran job {jid}, but no master has its return: {reason}"
                 ));
             } else {
                 counts.not_run += 1;

@@ -197,7 +197,7 @@ pub fn judge(
     violations.extend(other_violations(notes));
     if injection_start.is_some() && counts.writes == 0 {
         // Canary writes are the drill's own test writes.
-        unknown.push("no canary write was ever acknowledged".into());
+        unknown.push("none of the drill's test writes was acknowledged".into());
     }
 
     let recovery = Recovery { minions_back_ms, ..recovery(notes, start_ms) };
@@ -270,9 +270,9 @@ fn evaluate_objectives(
         let (measured, met) = match (missing, findings.minion_gaps_ms) {
             (0, None) => ("no minion lost its master".to_owned(), Some(true)),
             (0, Some(spread)) => {
-                (format!("{} ms, of {}", spread.p99, spread.count), Some(spread.p99 <= objective))
+                (format!("{} ms (sample size {})", spread.p99, spread.count), Some(spread.p99 <= objective))
             }
-            (missing, _) => (format!("{missing} never came back"), Some(false)),
+            (missing, _) => (format!("{missing} did not reconnect"), Some(false)),
         };
 
         let objective = format!("at most {objective} ms");
@@ -361,7 +361,8 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
             });
             if has_returned {
                 violations
-                    .push(format!("{minion} returned the job {jid} while its key was rejected"));
+                    .push(format!("minion {minion} returned a result for job {jid} although its key \
+                                 was rejected"));
             }
         }
     }
@@ -380,7 +381,8 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
             let (first_master, first_hash) = *hashes.entry(*entry).or_insert((master, hash));
             if first_hash != hash {
                 violations.push(format!(
-                    "the states of {first_master} and {master} differ at entry {entry}"
+                    "masters {first_master} and {master} have different cluster state at log \
+                     index {entry}, which indicates a bug or corrupt data"
                 ));
             }
         }
@@ -389,11 +391,12 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
             violations.extend(
                 differs
                     .iter()
-                    .map(|difference| format!("the restored cluster differs: {difference}")),
+                    .map(|difference| format!("the cluster restored from the backup differs from the original: \
+                                 {difference}")),
             );
         }
         if let Note::Unwell { words, .. } = note {
-            violations.push(format!("the cluster was not well again in time: {words}"));
+            violations.push(format!("the cluster did not recover in time: {words}"));
         }
     }
 

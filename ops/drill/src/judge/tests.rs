@@ -194,7 +194,7 @@ fn two_writes_at_the_same_log_index_are_a_loss() {
     assert_one_loss(
         successful_drill(),
         vec![write("m3", 4_840, 3_000, 9_999, 99)],
-        "both acknowledged at entry 99",
+        "both acknowledged at log index 99",
     );
 }
 
@@ -204,7 +204,7 @@ fn later_write_with_a_lower_log_index_is_a_loss() {
     notes.push(write("m3", 4_870, 5, 8_888, 2_000_000));
     let findings = judge_with_defaults(&notes);
     assert!(
-        findings.lost.0 > 0 && findings.lost.1[0].contains("the log went back"),
+        findings.lost.0 > 0 && findings.lost.1[0].contains("log entries were lost"),
         "{:?}",
         findings.lost
     );
@@ -212,7 +212,7 @@ fn later_write_with_a_lower_log_index_is_a_loss() {
 
 #[test]
 fn stale_consistent_read_is_a_loss() {
-    assert_one_loss(successful_drill(), vec![read(8_000, 1_003)], "a confirmed read with 1003");
+    assert_one_loss(successful_drill(), vec![read(8_000, 1_003)], "returned 1003 for a consistent read");
 
     // Reading a newer value is fine, and so is reading a write whose outcome is unknown.
     let mut notes = successful_drill();
@@ -268,7 +268,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
     assert_one_loss(
         successful_drill(),
         extra_notes,
-        "web-1 ran the job j2, and its return is not there: nothing was heard",
+        "web-1 ran job j2, but no master has its return: nothing was heard",
     );
 
     // Only one of the two masters has the return.
@@ -279,7 +279,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
         execution_log(&[("j2", 1)]),
     ];
 
-    assert_one_loss(successful_drill(), extra_notes, "at some masters only");
+    assert_one_loss(successful_drill(), extra_notes, "only some masters have the return");
 
     // One master has no record of the job at all.
     let unknown = Note::JobRecord {
@@ -298,7 +298,7 @@ fn job_or_return_missing_on_a_master_is_lost_unless_the_job_never_ran() {
             unknown,
             execution_log(&[("j2", 1)]),
         ],
-        "m2 does not know it",
+        "m2 has no record of it",
     );
 
     // The minion never ran the job, so no return is lost.

@@ -253,8 +253,9 @@ pub fn plan(scenario: &Scenario, cluster: &ClusterFacts) -> Plan {
     if !floor.tolerates(&offline) {
         let names: Vec<&str> = offline.iter().map(String::as_str).collect();
         refused.push(format!(
-            "it would take {} away at one time: {voters_left} of {} voters would be left, \
-             {} are needed; add masters, mend those that do not answer, or take less",
+            "the scenario would take {} down at the same time, which leaves {voters_left} of {} \
+             voters when it needs {}; add masters, fix those that are unreachable, or choose a \
+             scenario that affects fewer masters",
             names.join(", "),
             cluster.voters().count(),
             floor.needed
@@ -277,13 +278,15 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     let mut refused = Vec::new();
     if !cluster.drills_allowed {
         refused
-            .push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
+            .push("drills are disabled on this cluster; enable them with `saltern config set \
+                   drills_allowed true`".into());
     }
     if let Some(other_drill) = &cluster.running_drill {
-        refused.push(format!("another drill goes on: {other_drill}"));
+        refused.push(format!("another drill is running ({other_drill}); wait for it to finish"));
     }
     if !cluster.quorum || cluster.leader.is_none() {
-        refused.push("there is no quorum to begin with: see `saltern cluster status`".into());
+        refused.push("the cluster has no quorum, so a drill cannot start; check `saltern cluster \
+                      status`".into());
     }
 
     // A fault can only be cleared through the API of the master that has it.
@@ -296,15 +299,16 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 
     if !unreached.is_empty() {
         refused.push(format!(
-            "the API of {} does not answer this program: a fault could not be taken back there; \
-             name every master with --server, or give a token so that https can be used",
+            "cannot reach the API of {}, so a fault could not be undone there; pass --server for \
+             every master, or pass a token with --token-file so that HTTPS can be used",
             unreached.join(", ")
         ));
     }
 
     if cluster.masters.len() < required.masters_min as usize {
         refused.push(format!(
-            "there are {} masters, it needs {}",
+            "too few masters: the cluster has {} and the scenario needs {}; add masters or choose \
+             another scenario",
             cluster.masters.len(),
             required.masters_min
         ));
@@ -312,7 +316,7 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 
     if cluster.minions_connected < u64::from(required.minions_min) {
         refused.push(format!(
-            "{} minions are connected, it needs {}",
+            "too few connected minions: the cluster has {} and the scenario needs {}",
             cluster.minions_connected, required.minions_min
         ));
     }
@@ -322,8 +326,9 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     {
         let age = cluster
             .backup_age_s
-            .map_or_else(|| "there is none".into(), |age| format!("it is {} h old", age / 3_600));
-        refused.push(format!("the newest scheduled backup must be younger than {hours} h: {age}"));
+            .map_or_else(|| "there is none".into(), |age| format!("the newest is {} h old", age / 3_600));
+        refused.push(format!("the scenario needs a scheduled backup from the last {hours} h, but \
+                              {age}; see how-to/backup.md in the documentation"));
     }
 
     refused
@@ -335,7 +340,8 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
 /// no leader, or if a `revoke` action has no minion to revoke.
 fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>, String> {
     if action.kind == ActionKind::Revoke {
-        let message = "name an accepted minion that can be spared: --sacrifice MINION";
+        let message = "the scenario temporarily revokes a minion's key; choose an accepted minion \
+                       with --sacrifice MINION";
         return if cluster.revocable_minion.is_some() {
             Ok(Vec::new())
         } else {
@@ -345,7 +351,7 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
 
     let Some(text) = &action.target else { return Ok(Vec::new()) };
     let target = Target::parse(text)?;
-    let leader = cluster.leader.as_deref().ok_or("no master leads")?;
+    let leader = cluster.leader.as_deref().ok_or("the cluster has no leader; check `saltern cluster status`")?;
 
     let names_where = |matches: &dyn Fn(&MasterFacts) -> bool| -> Vec<String> {
         cluster
@@ -404,7 +410,8 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
                 .filter(|(region, _)| Some(*region) != leader_region)
                 .min_by_key(|(_, count)| *count);
             let Some((region, _)) = smallest else {
-                return Err("all masters are in one region".into());
+                return Err("the scenario needs masters in at least two regions, but all are in \
+                            one".into());
             };
 
             names_where(&|master| master.region == region)
@@ -416,7 +423,7 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
 
     if targeted.is_empty() {
         let known: Vec<&str> = cluster.masters.iter().map(|master| &*master.name).collect();
-        return Err(format!("no master is meant by {text:?}; there are {}", known.join(", ")));
+        return Err(format!("target {text:?} matches no master; the masters are {}", known.join(", ")));
     }
 
     Ok(targeted)
@@ -514,47 +521,48 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
     let seconds = action.for_ms.unwrap_or(0) as f64 / 1_000.0;
     let minions = if action.minions == Some(true) { " and from its minions" } else { "" };
     match action.kind {
-        ActionKind::Crash => format!("crash {targets}; back after {seconds} s"),
+        ActionKind::Crash => format!("crash {targets} and restart after {seconds} s"),
         ActionKind::Freeze => format!("freeze {targets} for {seconds} s"),
-        ActionKind::Restart => format!("restart {targets} in order, one after the other"),
+        ActionKind::Restart => format!("restart {targets} gracefully, one at a time"),
         ActionKind::Cut => {
             let direction_text = match action.direction.unwrap_or_default() {
-                Direction::Both => "from the others",
+                Direction::Both => "from the other masters",
                 // `Out` blocks what the targets send, and `In` what they receive.
-                Direction::Out => "from the others: it hears and is not heard,",
-                Direction::In => "from the others: it is heard and hears nothing,",
+                Direction::Out => "from the other masters (outgoing traffic only)",
+                Direction::In => "from the other masters (incoming traffic only)",
             };
             format!("cut {targets} off {direction_text}{minions} for {seconds} s")
         }
         ActionKind::Slow => {
             format!(
-                "what {targets} says to the others is {} ms late for {seconds} s",
+                "delay traffic from {targets} to the other masters by {} ms for {seconds} s",
                 action.delay_ms.unwrap_or(0)
             )
         }
         ActionKind::Disk => {
             let level =
                 action.level.map(|level| format!("{level:?}").to_lowercase()).unwrap_or_default();
-            format!("the disk of {targets} seems {level} for {seconds} s")
+            format!("simulate a {level} disk on {targets} for {seconds} s")
         }
         ActionKind::Clock => {
             format!(
-                "the wall clock of {targets} is wrong by {} s for {seconds} s",
+                "shift the wall clock of {targets} by {} s for {seconds} s",
                 action.offset_ms.unwrap_or(0) / 1_000
             )
         }
-        ActionKind::Transfer if masters.is_empty() => "hand the leadership over".into(),
-        ActionKind::Transfer => format!("hand the leadership over to {targets}"),
+        ActionKind::Transfer if masters.is_empty() => "transfer leadership to another master".into(),
+        ActionKind::Transfer => format!("transfer leadership to {targets}"),
         ActionKind::Drain => {
-            format!("drain {targets}, and let it take minions again after {seconds} s")
+            format!("drain {targets}, and undrain after {seconds} s")
         }
-        ActionKind::RotateSecret => "replace the state secret".into(),
+        ActionKind::RotateSecret => "rotate the cluster encryption key".into(),
         ActionKind::Revoke => {
             let minion = cluster.revocable_minion.as_deref().unwrap_or("?");
-            format!("reject the key of {minion}, and accept it again after {seconds} s")
+            format!("reject the key of minion {minion}, and accept it again after {seconds} s")
         }
         ActionKind::Restore => {
-            "restore a backup into an empty cluster on this machine, and compare".into()
+            "restore a backup into a temporary cluster on this machine, and compare it with the \
+             original".into()
         }
         ActionKind::Wait => format!("wait for {seconds} s"),
     }

@@ -132,7 +132,7 @@ fn losing_the_quorum_is_refused_unless_the_scenario_allows_it() {
     let refused =
         plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &degraded);
     assert!(
-        refused.refused[0].contains("1 of 3 voters would be left"),
+        refused.refused[0].contains("leaves 1 of 3 voters"),
         "an unreachable voter counts as offline: {refused:?}"
     );
 }
@@ -218,8 +218,8 @@ fn all_unmet_preconditions_are_reported_together_with_their_fixes() {
         "d7",
         "m3",
         "--server",
-        "3 masters",
-        "15 minions",
+        "masters: the cluster has 3",
+        "minions: the cluster has 15",
         "25 h old",
         "--sacrifice MINION",
     ] {

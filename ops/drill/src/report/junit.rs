@@ -46,7 +46,7 @@ pub fn render(report: &Report) -> String {
         add_case(
             &objective.name,
             objective.met,
-            &format!("{} is wanted, {} was measured", objective.objective, objective.measured),
+            &format!("expected {}, measured {}", objective.objective, objective.measured),
         );
     }
 
@@ -55,17 +55,18 @@ pub fn render(report: &Report) -> String {
     }
 
     for unknown in &findings.unknown {
-        add_case("what could be found out", None, unknown);
+        add_case("all checks were conclusive", None, unknown);
     }
 
     // A drill that was aborted or has no clear verdict must not look green in CI.
     match (&report.aborted, findings.verdict) {
-        (Some(reason), _) => add_case("came to its end", Some(false), reason),
+        (Some(reason), _) => add_case("drill ran to completion", Some(false), reason),
         (None, Verdict::Unknown) => {
-            add_case("verdict", Some(false), "unknown: not everything could be found out")
+            add_case("verdict", Some(false), "the verdict is unknown because some checks were inconclusive; \
+                                 run the drill again")
         }
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => {
-            add_case("came to its end", Some(true), "")
+            add_case("drill ran to completion", Some(true), "")
         }
     }
 

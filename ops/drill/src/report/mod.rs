@@ -120,12 +120,12 @@ impl Report {
         // if it expects writes to stop.
         let gap = self.findings.write_gap_ms;
         let (predicted_gap, gap_deviation) = match forecast.write_gap_ms {
-            None => ("writes stop".to_owned(), "it cannot be held against a figure".to_owned()),
+            None => ("writes stop".to_owned(), "not comparable".to_owned()),
             Some((from, to)) => {
                 let deviation = match gap {
-                    _ if gap < from => format!("{} ms sooner", from - gap),
-                    _ if gap > to => format!("{} ms later", gap - to),
-                    _ => "within".into(),
+                    _ if gap < from => format!("{} ms shorter than predicted", from - gap),
+                    _ if gap > to => format!("{} ms longer than predicted", gap - to),
+                    _ => "as predicted".into(),
                 };
                 (format!("{from} to {to} ms"), deviation)
             }
@@ -135,7 +135,7 @@ impl Report {
         let moved = self.findings.minion_gaps_ms.map_or(0, |spread| spread.count)
             + self.findings.minions_missing.len();
         let moved_deviation = match (moved as u64).abs_diff(forecast.minions_moved) {
-            0 => "exact".into(),
+            0 => "as predicted".into(),
             off => format!("off by {off}"),
         };
 
@@ -281,15 +281,16 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     // `lost` and `duplicated` are pairs of a count and example descriptions.
     if findings.lost.0 > 0 || findings.duplicated.0 > 0 {
         actions.push(
-            "Something acknowledged is lost or was done twice: \
-             keep notes.ndjson and `saltern-master check` of every master, \
-             and report it as a bug."
+            "An acknowledged write or job was lost or ran twice. Report this as a bug, with the \
+             drill's notes.ndjson and the output of `saltern-master check` for every master (stop \
+             each master while you check it)."
                 .into(),
         );
     }
 
     if let Some(reason) = aborted {
-        actions.push(format!("Find out why it was broken off before it is run again: {reason}."));
+        actions.push(format!("The drill was aborted: {reason}. Find the cause before you run it \
+                              again."));
     }
 
     // List the missed objectives. Lost and duplicated operations were covered above.
@@ -297,20 +298,21 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
         objective.met == Some(false) && objective.name != "lost" && objective.name != "duplicated"
     }) {
         actions.push(format!(
-            "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
+            "The objective \"{}\" was missed: measured {}, expected {}. Fix the cause, or change \
+             the objective in the scenario file if the result is acceptable.",
             objective.name, objective.measured, objective.objective
         ));
     }
 
     if !findings.minions_missing.is_empty() {
         actions.push(format!(
-            "Look at the minions that did not come back: {}.",
+            "Check the service and the log of each minion that did not reconnect: {}.",
             findings.minions_missing.join(", ")
         ));
     }
 
     if !findings.unknown.is_empty() {
-        actions.push("Run it again: not everything could be found out.".into());
+        actions.push("Some checks were inconclusive. Run the drill again.".into());
     }
 
     actions

@@ -15,7 +15,7 @@ const LOG_LINES_MAX: usize = 200;
 
 /// The entries of the timeline's legend: CSS class and label.
 const LEGEND: [(&str, &str); 7] = [
-    ("fault", "a fault (shaded below)"),
+    ("fault", "fault active (shaded)"),
     ("done", "acknowledged"),
     ("refused", "refused"),
     ("unknown", "unknown"),
@@ -48,13 +48,13 @@ fn header(report: &Report) -> Markup {
     // `class` is the CSS class of the verdict's box.
     let (class, explanation) = match findings.verdict {
         Verdict::Pass => ("pass", "Every objective was met.".to_owned()),
-        Verdict::Missed => ("bad", "An objective was missed or a promise broken.".to_owned()),
+        Verdict::Missed => ("bad", "An objective was missed or a guarantee was violated.".to_owned()),
         Verdict::Aborted => {
-            let reason = report.aborted.as_deref().unwrap_or("no reason is given");
-            ("open", format!("Broken off: {reason}."))
+            let reason = report.aborted.as_deref().unwrap_or("no reason was recorded");
+            ("open", format!("The drill was aborted: {reason}."))
         }
         Verdict::Unknown => {
-            ("open", format!("It could not be found out: {}.", findings.unknown.join("; ")))
+            ("open", format!("The result is inconclusive: {}.", findings.unknown.join("; ")))
         }
     };
 
@@ -70,7 +70,7 @@ fn header(report: &Report) -> Markup {
         }
         @if !report.follow_ups.is_empty() {
             section {
-                h2 { "What to do now" }
+                h2 { "Next steps" }
                 ul {
                     @for follow_up in &report.follow_ups { li { (follow_up) } }
                 }
@@ -83,7 +83,7 @@ fn header(report: &Report) -> Markup {
 fn objectives(report: &Report) -> Markup {
     html! {
         section {
-            h2 { "Expected and measured" }
+            h2 { "Objectives and results" }
             p { (report.scenario.hypothesis) }
             table {
                 tr { th { "objective" } th { "wanted" } th { "measured" } th {} }
@@ -107,7 +107,7 @@ fn objectives(report: &Report) -> Markup {
 fn timeline(notes: &[Note]) -> Markup {
     html! {
         section {
-            h2 { "Time line" }
+            h2 { "Timeline" }
             div class="scroll" { (draw::time_line(&series::from_notes(notes))) }
             p class="legend" {
                 @for (class, label) in LEGEND {
@@ -123,15 +123,15 @@ fn timeline(notes: &[Note]) -> Markup {
 fn recovery(findings: &Findings) -> Markup {
     let recovery = findings.recovery;
     let stages = [
-        ("noticed: no other master named the former leader", recovery.detect_ms),
-        ("elected: another leader was named", recovery.elect_ms),
-        ("first write that was asked for afterwards", recovery.first_write_ms),
-        ("all minions with a master again", recovery.minions_back_ms),
+        ("failure detected (no other master follows the old leader)", recovery.detect_ms),
+        ("new leader elected", recovery.elect_ms),
+        ("first new write acknowledged", recovery.first_write_ms),
+        ("all minions reconnected", recovery.minions_back_ms),
     ];
 
     html! {
         section {
-            h2 { "Recovery, from the first fault on" }
+            h2 { "Recovery times, measured from the first fault" }
             div class="pair" {
                 table {
                     @for (stage, millis) in stages {
@@ -140,7 +140,7 @@ fn recovery(findings: &Findings) -> Markup {
                 }
                 table {
                     tr {
-                        td { "longest time without a write, through any master" }
+                        td { "longest pause in writes, through any master" }
                         td class="n" { (human_millis(findings.write_gap_ms)) }
                     }
                     @for (master, millis) in &findings.write_gaps_ms {
@@ -150,10 +150,10 @@ fn recovery(findings: &Findings) -> Markup {
                         }
                     }
                     @if let Some(spread) = findings.minion_gaps_ms {
-                        (percentile_row("minion without a master", spread))
+                        (percentile_row("time a minion had no master", spread))
                     }
                     @if let Some(spread) = findings.round_trip_ms {
-                        (percentile_row("whole job of all canaries", spread))
+                        (percentile_row("time for a test job to return from all canary minions", spread))
                     }
                 }
             }
@@ -167,7 +167,7 @@ fn percentile_row(label: &str, spread: Spread) -> Markup {
 
     html! {
         tr {
-            td { (label) ", p50 · p99 · longest, of " (spread.count) }
+            td { (label) ": p50 · p99 · maximum, sample size " (spread.count) }
             td class="n" { (percentiles.join(" · ")) }
         }
     }
@@ -193,16 +193,18 @@ fn consistency(findings: &Findings) -> Markup {
 
     html! {
         section {
-            h2 { "Lost and duplicated: " (lost_count) " and " (duplicated_count) }
+            h2 { "Lost: " (lost_count) ", duplicated: " (duplicated_count) }
             p {
-                "Counted, not assumed: " (counts.writes) " acknowledged writes were held against "
-                (counts.reads) " confirmed reads and against their places in the log; "
-                (counts.jobs) " acknowledged jobs were looked up at every master, and held "
-                "against what the canaries wrote down on their own disks ("
-                (counts.returned) " of " (counts.returns_due) " returns are there, "
-                (counts.not_run) " never ran and say why). "
-                (counts.writes_refused) " writes were refused, "
-                (counts.writes_unknown) " have an unknown outcome."
+                "The drill checked each acknowledged write against consistent reads and against "
+                "its log index. It looked up each acknowledged job on every master, and compared "
+                "the result with the record that the canary minions keep on their own disks."
+            }
+            p {
+                "Writes: " (counts.writes) " acknowledged, " (counts.writes_refused) " refused, "
+                (counts.writes_unknown) " with an unknown outcome. "
+                "Consistent reads: " (counts.reads) ". Acknowledged jobs: " (counts.jobs) ". "
+                "Returns: " (counts.returned) " of " (counts.returns_due) " received, "
+                (counts.not_run) " missing because the minion did not run the job."
             }
             @if !problems.is_empty() {
                 ul {
@@ -223,7 +225,7 @@ fn comparisons(report: &Report) -> Markup {
 
     html! {
         section {
-            h2 { "Forecast and last time" }
+            h2 { "Comparison with the forecast and the previous run" }
             @if !forecast_rows.is_empty() {
                 table {
                     tr { th { "name" } th { "predicted" } th { "measured" } th { "deviation" } }
@@ -244,19 +246,19 @@ fn previous_run(report: &Report) -> Markup {
     let Some(previous) = &report.previous else {
         return html! {
             p class="soft" {
-                "This scenario was not run on this cluster before, as far as this directory tells."
+                "The reports directory has no earlier run of this scenario on this cluster."
             }
         };
     };
 
     let current = report.as_previous();
-    let configuration = if current.digest == previous.digest { "the same" } else { "another" };
-    let previous_label = format!("{}, on {configuration} configuration", previous.started);
+    let configuration = if current.digest == previous.digest { "the same" } else { "a different" };
+    let previous_label = format!("{}, with {configuration} configuration", previous.started);
 
     html! {
         table {
             tr { th { "run" } th { "verdict" } th { "write gap" } th { "minion gap p99" } }
-            @for (label, run) in [("this one", &current), (previous_label.as_str(), previous)] {
+            @for (label, run) in [("this run", &current), (previous_label.as_str(), previous)] {
                 tr {
                     td { (label) }
                     td { (run.verdict) }
@@ -274,12 +276,12 @@ fn steps_and_log(report: &Report, notes: &[Note]) -> Markup {
 
     html! {
         section {
-            h2 { "What was done" }
+            h2 { "Steps" }
             ol {
                 @for step in &report.plan.steps { li { (step.description) } }
             }
             details {
-                summary { "What was said while it ran" }
+                summary { "Log of the run" }
                 div class="scroll" {
                     table {
                         @for (at_ms, text) in log {
@@ -330,11 +332,11 @@ fn about(report: &Report) -> Markup {
         ("run", report.drill.clone()),
         ("cluster", report.cluster.clone()),
         ("operator", report.operator.clone()),
-        ("programs", versions.join(", ")),
+        ("versions", versions.join(", ")),
         ("configuration", report.digest.clone()),
         ("seed", report.seed.to_string()),
         ("canaries", report.canaries.join(", ")),
-        ("again", command),
+        ("repeat with", command),
     ];
 
     html! {

@@ -150,7 +150,7 @@ fn a_written_report_is_read_back_as_the_previous_run() {
     next.previous = Some(before);
     assert!(
         page::page(&next, &leader_crash_notes())
-            .contains("2026-11-23T18:00:00Z, on the same configuration")
+            .contains("2026-11-23T18:00:00Z, with the same configuration")
     );
 }
 
@@ -190,8 +190,8 @@ fn the_forecast_is_compared_with_the_measurements() {
     };
 
     // The report measured a write gap of 900 ms and one moved minion.
-    assert_eq!(deviations_for(Some((500, 2_000))), ["within", "off by 2"]);
-    assert_eq!(deviations_for(Some((1_000, 2_000)))[0], "100 ms sooner");
-    assert_eq!(deviations_for(Some((100, 500)))[0], "400 ms later");
-    assert!(deviations_for(None)[0].contains("cannot be held"));
+    assert_eq!(deviations_for(Some((500, 2_000))), ["as predicted", "off by 2"]);
+    assert_eq!(deviations_for(Some((1_000, 2_000)))[0], "100 ms shorter than predicted");
+    assert_eq!(deviations_for(Some((100, 500)))[0], "400 ms longer than predicted");
+    assert!(deviations_for(None)[0].contains("not comparable"));
 }

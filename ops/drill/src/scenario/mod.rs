@@ -282,7 +282,7 @@ pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             let cause = error.without_snippet().to_string();
-            error_at(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
+            error_at(line, cause.lines().next().unwrap_or("invalid YAML").to_owned())
         })?;
 
     // Find line numbers for validation errors, which the parsed scenario no longer has.
@@ -322,13 +322,13 @@ fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
         || id.len() > 64
         || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     {
-        return Err(("id", format!("{id:?} is no name: letters, digits and dashes, at most 64")));
+        return Err(("id", format!("invalid id {id:?}; use 1 to 64 letters, digits and dashes")));
     }
 
     if scenario.actions.is_empty() || scenario.actions.len() > ACTIONS_MAX {
         return Err((
             "actions",
-            format!("there are {} actions; write 1 to {ACTIONS_MAX}", scenario.actions.len()),
+            format!("invalid number of actions ({}); a scenario must have 1 to {ACTIONS_MAX}", scenario.actions.len()),
         ));
     }
 
@@ -347,7 +347,7 @@ fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
         ("error_s", scenario.abort.error_s, 1, 600),
     ] {
         if !(min..=max).contains(&value) {
-            return Err((key, format!("{key} is {value}: it must be {min} to {max}")));
+            return Err((key, format!("invalid {key} {value}; use a value from {min} to {max}")));
         }
     }
 
@@ -389,12 +389,13 @@ fn check_action(action: &Action) -> Result<(), String> {
 
     let (required, optional) = allowed_keys(action.kind);
     if let Some(missing) = required.iter().find(|key| !given.contains(key)) {
-        return Err(format!("it needs {missing}"));
+        return Err(format!("the required key {missing} is missing"));
     }
     if let Some(extra) = given.iter().find(|key| !required.contains(key) && !optional.contains(key))
     {
         let known = [&["at_ms"][..], required, optional].concat().join(", ");
-        return Err(format!("{extra} means nothing here; there are {known}"));
+        return Err(format!("the key {extra} does not apply to this action; the valid keys are \
+                            {known}"));
     }
 
     if let Some(target) = &action.target {
@@ -410,10 +411,10 @@ fn check_action(action: &Action) -> Result<(), String> {
 
     match action.for_ms {
         Some(for_ms) if !(1..=for_ms_max).contains(&for_ms) => {
-            Err(format!("for_ms is {for_ms}: it must be 1 to {for_ms_max}"))
+            Err(format!("invalid for_ms {for_ms}; use a value from 1 to {for_ms_max}"))
         }
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {
-            Err(format!("delay_ms must be 1 to {DELAY_MS_MAX}"))
+            Err(format!("invalid delay_ms; use a value from 1 to {DELAY_MS_MAX}"))
         }
         _ => Ok(()),
     }
@@ -474,7 +475,7 @@ impl Target {
 
 fn unknown_target(text: &str) -> String {
     format!(
-        "{text:?} is no target: write leader, follower, most-minions, minority, leader-minority, \
+        "invalid target {text:?}; use leader, follower, most-minions, minority, leader-minority, \
          other-region, each, all, region:NAME, zone:NAME or master:NAME"
     )
 }

@@ -76,7 +76,7 @@ fn invalid_keys_and_values_are_reported_with_the_valid_alternatives() {
     assert_parse_error(
         &GOOD.replace("    target: leader\n", ""),
         5,
-        &["action 1 (crash)", "needs target"],
+        &["action 1 (crash)", "key target is missing"],
     );
     assert_parse_error(
         &GOOD.replace("target: leader", "target: boss"),
@@ -92,6 +92,6 @@ fn invalid_keys_and_values_are_reported_with_the_valid_alternatives() {
     assert_parse_error(
         &GOOD.replace("write_gap_ms: 5000", "write_gap_ms: 0"),
         13,
-        &["write_gap_ms is 0", "3600000"],
+        &["invalid write_gap_ms 0", "3600000"],
     );
 }
