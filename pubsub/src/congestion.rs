@@ -95,7 +95,9 @@ impl Congestion {
 #[expect(clippy::wildcard_enum_match_arm, reason = "only two kinds of I/O error have a remedy")]
 fn describe_refusal(algorithm: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
-        ErrorKind::NotFound => format!("its kernel module is not loaded; run `modprobe tcp_{algorithm}`"),
+        ErrorKind::NotFound => {
+            format!("its kernel module is not loaded; run `modprobe tcp_{algorithm}`")
+        }
         ErrorKind::PermissionDenied => "permission denied; add it to \
                                  net.ipv4.tcp_allowed_congestion_control, and remove any `congctl \
                                  lock` from the route"

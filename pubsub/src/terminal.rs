@@ -12,7 +12,10 @@ use zeroize::Zeroizing;
 pub fn prompt_secret(prompt: &str) -> io::Result<Zeroizing<String>> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty")?;
     if !isatty(&terminal) {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "cannot prompt for a secret: no terminal is available"));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "cannot prompt for a secret: no terminal is available",
+        ));
     }
 
     // Turn off the echo while the user types.

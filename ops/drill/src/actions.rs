@@ -192,8 +192,11 @@ impl StepExecutor {
                 let message = match to_ms {
                     Some(_) => format!("master {master_name} is running again"),
                     None => {
-                        format!("master {master_name} did not come back within {} s; check its \
-                                 service and its log", COMEBACK_TIMEOUT.as_secs())
+                        format!(
+                            "master {master_name} did not come back within {} s; check its \
+                                 service and its log",
+                            COMEBACK_TIMEOUT.as_secs()
+                        )
                     }
                 };
                 watcher.remark(message).await;
@@ -456,8 +459,11 @@ impl StepExecutor {
     async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.revocable_minion.clone() else {
             // The operator did not pass `--sacrifice`.
-            return Err(step_error("the scenario revokes a minion's key, but no minion was chosen; \
-                                 pass --sacrifice MINION".into()));
+            return Err(step_error(
+                "the scenario revokes a minion's key, but no minion was chosen; \
+                                 pass --sacrifice MINION"
+                    .into(),
+            ));
         };
 
         // Find the minion's accepted key.
@@ -471,8 +477,10 @@ impl StepExecutor {
             .into_iter()
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
         let Some(key) = accepted else {
-            return Err(step_error(format!("cannot revoke the key of minion {minion}: it is not accepted; \
-                                 pass an accepted minion to --sacrifice")));
+            return Err(step_error(format!(
+                "cannot revoke the key of minion {minion}: it is not accepted; \
+                                 pass an accepted minion to --sacrifice"
+            )));
         };
 
         // Register the undo first, so that the key is restored even if this program dies.

@@ -177,7 +177,8 @@ pub async fn with_request_timeout<T>(
     match tokio::time::timeout(timeout, request).await {
         Ok(result) => result,
         Err(_) => {
-            let message = format!("the request to a master timed out after {} ms", timeout.as_millis());
+            let message =
+                format!("the request to a master timed out after {} ms", timeout.as_millis());
             Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
         }
     }

@@ -29,19 +29,30 @@ pub async fn check(clients: &MasterClients, minions_min: Option<u64>) -> Result<
             client.get::<ClusterStatus>("/v1/cluster/status", ""),
         )
         .await;
-        let status = response.map_err(|error| format!("cannot get the status of master {name}: {error}"))?.value;
+        let status = response
+            .map_err(|error| format!("cannot get the status of master {name}: {error}"))?
+            .value;
         if !status.quorum {
             return Err(format!("master {name} cannot reach a majority of the voters"));
         }
 
-        leaders.insert(status.leader.clone().ok_or_else(|| format!("master {name} reports that there is no leader"))?);
+        leaders.insert(
+            status
+                .leader
+                .clone()
+                .ok_or_else(|| format!("master {name} reports that there is no leader"))?,
+        );
         if let Some(unreachable) = status.members.iter().find(|member| !member.reachable) {
             return Err(format!("master {name} cannot reach master {}", unreachable.name));
         }
         if let Some(behind) =
             status.members.iter().find(|member| member.lag.is_some_and(|lag| lag > LAG_MAX))
         {
-            return Err(format!("master {} is {} log entries behind the leader", behind.name, behind.lag.unwrap_or(0)));
+            return Err(format!(
+                "master {} is {} log entries behind the leader",
+                behind.name,
+                behind.lag.unwrap_or(0)
+            ));
         }
 
         if minions_min.is_some_and(|minions_min| status.minions_connected < minions_min) {

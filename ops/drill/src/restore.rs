@@ -115,8 +115,10 @@ pub async fn verify_backup(context: &ProbeContext) -> Result<Note, String> {
     // Besides preserving the data, a restore must cancel all jobs that were open.
     let (compared, mut differences) = compare(&before, &after, &restored_data);
     if scratch_status.jobs_open != 0 {
-        differences
-            .push(format!("the restore should have cancelled all open jobs, but left {} open", scratch_status.jobs_open));
+        differences.push(format!(
+            "the restore should have cancelled all open jobs, but left {} open",
+            scratch_status.jobs_open
+        ));
     }
 
     let at_ms = context.elapsed_ms();
@@ -224,19 +226,22 @@ fn compare(
 
 /// Downloads a backup of the cluster into `file` and returns its size in bytes.
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
-    let file_error = |error: std::io::Error| format!("cannot write the backup to {}: {error}", file.display());
+    let file_error =
+        |error: std::io::Error| format!("cannot write the backup to {}: {error}", file.display());
     let mut reply = with_request_timeout(STEP_TIMEOUT, client.download("/v1/snapshot"))
         .await
         .map_err(|error| error.to_string())?;
     let mut out = std::fs::File::create(file).map_err(file_error)?;
     let mut bytes = 0;
     loop {
-        let chunk = tokio::time::timeout(STEP_TIMEOUT, reply.chunk())
-            .await
-            .map_err(|_| "the download of the backup timed out because the master stopped sending \
-                          data".to_owned())?;
+        let chunk = tokio::time::timeout(STEP_TIMEOUT, reply.chunk()).await.map_err(|_| {
+            "the download of the backup timed out because the master stopped sending \
+                          data"
+                .to_owned()
+        })?;
         let Some(chunk) = chunk else { return Ok(bytes) };
-        let chunk = chunk.map_err(|error| format!("the download of the backup was interrupted: {error:?}"))?;
+        let chunk = chunk
+            .map_err(|error| format!("the download of the backup was interrupted: {error:?}"))?;
         bytes += chunk.len() as u64;
         out.write_all(&chunk).map_err(file_error)?;
     }

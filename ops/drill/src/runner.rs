@@ -305,8 +305,12 @@ impl DrillRunner {
         context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Tally }).await;
         let jobs = async { while probe_tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(LAST_JOBS_TIMEOUT, jobs).await.is_err() {
-            context.remark("timed out waiting for the last test jobs to finish; checking the \
-                            results so far").await;
+            context
+                .remark(
+                    "timed out waiting for the last test jobs to finish; checking the \
+                            results so far",
+                )
+                .await;
         }
 
         unacknowledged

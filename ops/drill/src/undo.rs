@@ -87,7 +87,8 @@ pub async fn perform(
 
     let done = tokio::time::timeout(timeout, attempts).await;
     done.map_err(|_| {
-        let message = || format!("the request to undo the change timed out after {} ms", timeout.as_millis());
+        let message =
+            || format!("the request to undo the change timed out after {} ms", timeout.as_millis());
         last_error.unwrap_or_else(|| ClientError::Refused {
             failure: ApiError::new(ApiErrorCode::Unknown, message()),
         })
@@ -128,8 +129,15 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
                 Ok(response) if !response.value.changed.is_empty() => Ok(()),
                 // Nothing changed. The key may already be accepted, by an earlier attempt whose
                 // response was lost or by an operator.
-                Ok(_) => require_accepted(&mut client, fingerprint, "the minion's key could not be accepted again; check it with \
-                                 `saltern key list`").await,
+                Ok(_) => {
+                    require_accepted(
+                        &mut client,
+                        fingerprint,
+                        "the minion's key could not be accepted again; check it with \
+                                 `saltern key list`",
+                    )
+                    .await
+                }
                 Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
                     require_accepted(&mut client, fingerprint, &failure.message).await
                 }

@@ -45,8 +45,9 @@ pub fn enter() -> Result<Option<ExitStatus>, MissingPrerequisite> {
         return Ok(None);
     }
 
-    let spawn_error =
-        |error: std::io::Error| MissingPrerequisite(format!("unshare cannot be run: {error}"));
+    let spawn_error = |error: std::io::Error| {
+        MissingPrerequisite(format!("cannot run `unshare`: {error}; install util-linux"))
+    };
     let mut probe = Command::new("unshare");
 
     // Try the first steps of a run in throwaway namespaces, to fail early with a clear message.
@@ -56,10 +57,10 @@ pub fn enter() -> Result<Option<ExitStatus>, MissingPrerequisite> {
     let probe_output = with_sbin_in_path(&mut probe).output().map_err(spawn_error)?;
     if !probe_output.status.success() {
         let reason = String::from_utf8_lossy(&probe_output.stderr);
-        let reason = reason.lines().next().unwrap_or("no reason was given").trim().to_owned();
+        let reason = reason.lines().next().unwrap_or("no reason was reported").trim().to_owned();
         return Err(MissingPrerequisite(format!(
-            "namespaces, bridges or nftables cannot be made here ({reason}); \
-             it takes root and `ops/setup --lab`"
+            "cannot create network namespaces, bridges or nftables rules ({reason}); run \
+             `ops/setup --lab`, then try again as root"
         )));
     }
 
@@ -88,7 +89,7 @@ fn with_sbin_in_path(command: &mut Command) -> &mut Command {
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
     /// The program could not be started, or its pipes failed.
-    #[error("{program}: {cause}")]
+    #[error("cannot run {program}: {cause}")]
     Io {
         /// The name of the program.
         program: String,
@@ -96,7 +97,7 @@ pub enum ToolError {
         cause: std::io::Error,
     },
     /// The program exited with a code other than 0.
-    #[error("{command}: {stderr}")]
+    #[error("the command {command} failed: {stderr}")]
     Failed {
         /// The program with its arguments.
         command: String,

@@ -68,9 +68,13 @@ impl WriteProbe {
         let mut acknowledged = self.acknowledged.clone();
         let wait = acknowledged.wait_for(|times| times.len() >= count);
         let seen = tokio::time::timeout(WRITE_TIMEOUT, wait).await;
-        let seen =
-            seen.with_context(|| format!("nothing could be written for {WRITE_TIMEOUT:?}"))?;
-        seen.map(drop).context("the writer ended")
+        let seen = seen.with_context(|| {
+            format!(
+                "timed out after {WRITE_TIMEOUT:?} waiting for the cluster to \
+                                 acknowledge test writes"
+            )
+        })?;
+        seen.map(drop).context("the task that sends test writes stopped unexpectedly")
     }
 
     /// Stops writing and returns the longest time between two acknowledged writes. With fewer than
@@ -223,7 +227,7 @@ pub async fn leader_of(cluster: &Cluster) -> anyhow::Result<usize> {
         .masters
         .iter()
         .position(|master| master.name == leader)
-        .context("the leader is one of ours")
+        .context("the leader is not one of the masters that this test started")
 }
 
 /// Returns the minions that are attached to the master with index `master`, according to the master

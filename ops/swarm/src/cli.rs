@@ -32,19 +32,34 @@ const WORKER_BLOCKING_THREADS_MAX: usize = 48;
 const STACK_BYTES: usize = 1024 * 1024;
 
 const AFTER_HELP: &str = "\
-Runs many minions on this machine, to see what masters bear: real keys, handshakes, sessions and subscriptions; functions run
-inside the swarm and change nothing on the host (test.*, grains.*, status.*; cmd.* is refused).
+The simulated minions use real keys, handshakes, sessions and subscriptions. Unless you pass
+--roots, they only run functions that do not change the host, such as test.*, grains.* and
+status.*. They refuse cmd.*.
 
-Their keys wait for an operator: `saltern key accept --all`. All come from one address, so masters need
-`connections_per_address_max` at twice the number of minions. Ids are PREFIX-1, PREFIX-2 and so on.
+Their ids are PREFIX-1, PREFIX-2 and so on. Accept their keys with `saltern key accept 'PREFIX-*'`.
+They all connect from one address, so set `connections_per_address_max` on the masters to at least
+twice the number of minions.
 
-Standard output is one JSON object a line: {\"figures\":…} every --every seconds, {\"event\":…} with --events,
-{\"done\":…} for each order. Orders are lines on standard input, or on the unix socket --control:
-  stop [HOW-MANY] · start · restart [HOW-MANY] · cut [HOW-MANY] · freeze [HOW-MANY] · thaw · mark NAME · figures · quit
-HOW-MANY is a number, a share such as 30%, or all. SIGTERM ends everything.
+Standard output has one JSON object per line: {\"figures\":…} with statistics at the interval set by
+--every, {\"event\":…} if you pass --events, and {\"done\":…} for each command.
+
+Commands (one per line, on standard input or on the --control socket):
+  stop [HOW-MANY]     Stop minions
+  start               Start all stopped minions
+  restart [HOW-MANY]  Restart minions
+  cut [HOW-MANY]      Close the connections of minions, which then reconnect
+  freeze [HOW-MANY]   Pause minions, but leave their connections open
+  thaw                Resume all frozen minions
+  mark NAME           Report how many minions ran `test.echo mark:NAME`, and when
+  job JID             Report how many minions started the job, and when
+  figures             Report the current statistics
+  quit                Stop the swarm, as SIGTERM does
+
+HOW-MANY is a number, a percentage such as 30%, or all (the default).
 
 Example:
-  saltern-swarm --count 1000 --master 10.0.0.1,10.0.0.2 --ca-fingerprint SHA256 --data-dir /var/tmp/swarm";
+  saltern-swarm --count 1000 --master 10.0.0.1,10.0.0.2 --ca-fingerprint SHA256 \\
+    --data-dir /var/tmp/swarm";
 
 /// Runs many minions on this machine, to test how much load the masters can handle.
 #[derive(Debug, Clone, Parser)]
@@ -56,7 +71,7 @@ struct SwarmArgs {
     /// Number of worker processes [default: as many as the open-file limit requires]
     #[arg(long)]
     workers: Option<usize>,
-    /// Directory for the minions' keys, journals and outboxes
+    /// Directory for the minions' keys, job records and unsent returns
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// Prefix of the minion ids
@@ -65,17 +80,17 @@ struct SwarmArgs {
     /// Number of minions to start per second
     #[arg(long, default_value_t = 500)]
     per_second: usize,
-    /// Seconds between two lines of statistics ("figures")
+    /// Seconds between lines of statistics ("figures")
     #[arg(long, default_value_t = 1.0)]
     every: f64,
-    /// Print an event whenever a minion starts or stops working
+    /// Print an event whenever a minion becomes ready or stops being ready
     #[arg(long)]
     events: bool,
     /// Run state.*, cp.* and pillar.*, with DIR/ID as each minion's root directory. Commands and
     /// package operations affect this machine
     #[arg(long, value_name = "DIR")]
     roots: Option<PathBuf>,
-    /// Unix socket on which to accept orders
+    /// Unix socket on which to accept commands
     #[arg(long)]
     control: Option<PathBuf>,
     /// Minion configuration file that applies to all minions. Without it, only these flags are used
@@ -115,7 +130,7 @@ impl SwarmArgs {
         ensure!(config.ca_fingerprint.is_some(), StartError::NoCaFingerprint);
         ensure!(
             (0.05..=3600.0).contains(&self.every),
-            "--every {}: give 0.05 to 3600 seconds",
+            "invalid --every {}; use 0.05 to 3600 seconds",
             self.every
         );
 
@@ -165,8 +180,12 @@ pub fn main() -> ExitCode {
 /// process that starts the workers.
 fn run(swarm_config: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
-    let filter = EnvFilter::try_new(level)
-        .with_context(|| format!("--log-level {level:?} is no level and no filter"))?;
+    let filter = EnvFilter::try_new(level).with_context(|| {
+        format!(
+            "invalid --log-level {level:?}; use error, warn, info, debug, \
+                                 trace or a `tracing` filter"
+        )
+    })?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -221,6 +240,6 @@ mod tests {
             .plan()
             .map(drop)
             .expect_err("an interval of 0 is invalid");
-        assert_eq!(error.to_string(), "--every 0: give 0.05 to 3600 seconds");
+        assert_eq!(error.to_string(), "invalid --every 0; use 0.05 to 3600 seconds");
     }
 }

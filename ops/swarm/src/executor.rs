@@ -232,7 +232,8 @@ impl Executor for HarmlessExecutor {
         counters.record_end(jid);
         self.counters.failed.fetch_add(1, Relaxed);
         let text = format!(
-            "a minion of a swarm does not run {}: it runs test.* and what changes nothing",
+            "cannot run {} on a simulated minion: saltern-swarm only runs functions that do not \
+             change the host, such as test.*",
             work.function
         );
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);

@@ -181,7 +181,7 @@ impl CutSignal {
 
         TransportError::Closed {
             peer: "a master".into(),
-            cause: "the swarm was told to cut it".into(),
+            cause: "saltern-swarm received the command `cut`".into(),
         }
     }
 }

@@ -93,18 +93,18 @@ pub struct SwarmConfig {
 pub enum SwarmConfigError {
     /// The number of minions is out of range.
     #[error(
-        "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; \
-         start a second one with a directory and a prefix of its own"
+        "invalid --count {0}: a swarm has 1 to {MINIONS_MAX} minions; for more, start a second \
+         swarm with another --data-dir and --prefix"
     )]
     Count(usize),
     /// The number of workers is out of range.
-    #[error("--workers {0}: give 1 to {WORKERS_MAX}")]
+    #[error("invalid --workers {0}; use 1 to {WORKERS_MAX}")]
     Workers(usize),
     /// A worker would need more file descriptors than a process may have.
     #[error(
-        "{count} minions in {workers} workers need {needed} file descriptors each, \
-         and a process may have {limit}: give --workers {enough}, \
-         or raise the limit (`ulimit -Hn`, LimitNOFILE=) to {needed}"
+        "with --count {count} and --workers {workers}, each worker needs {needed} file \
+         descriptors, but the limit is {limit}; pass --workers {enough}, or raise the limit \
+         (`ulimit -Hn`, LimitNOFILE=) to {needed}"
     )]
     Descriptors {
         /// The total number of minions.
@@ -199,7 +199,8 @@ mod tests {
     fn too_few_descriptors_are_refused_with_a_remedy() {
         let error = plan(6000, 1).check(20_000).expect_err("too few").to_string();
         assert!(
-            error.contains("need 24200 file descriptors each") && error.contains("--workers 2"),
+            error.contains("each worker needs 24200 file descriptors")
+                && error.contains("--workers 2"),
             "{error}"
         );
 

@@ -87,20 +87,24 @@ pub enum Order {
 pub enum OrderError {
     /// There is no such order.
     #[error(
-        "{0:?} is no order: stop, start, restart, cut, freeze, thaw, mark, job, figures or quit"
+        "unknown command {0:?}; use stop, start, restart, cut, freeze, thaw, mark, job, figures \
+         or quit"
     )]
     Unknown(String),
     /// The argument is not a number, a percentage or `all`.
-    #[error("{0:?} is not how many: give a number, a share such as 30%, or all")]
+    #[error("invalid number of minions {0:?}; use a number, a percentage such as 30%, or all")]
     HowMany(String),
     /// The name of a mark is missing or too long.
-    #[error("a mark has a name of 1 to {MARK_LEN_MAX} letters")]
+    #[error("the command `mark` needs a name of 1 to {MARK_LEN_MAX} bytes")]
     Mark,
     /// The argument is not a job id.
-    #[error("{0:?} is no jid: it has 20 digits")]
+    #[error("invalid job id {0:?}: expected 20 digits")]
     Job(String),
     /// The line has more arguments than the order takes.
-    #[error("{0:?} is more than this order takes")]
+    #[error(
+        "unexpected argument {0:?}; see `saltern-swarm --help` for the commands and their \
+             arguments"
+    )]
     ExtraArgument(String),
 }
 
@@ -218,13 +222,13 @@ mod tests {
         }
 
         for (line, expect) in [
-            ("", "\"\" is no order"),
-            ("melt", "\"melt\" is no order"),
-            ("stop many", "\"many\" is not how many"),
-            ("stop 101%", "\"101%\" is not how many"),
-            ("thaw 3", "\"3\" is more than this order takes"),
-            ("mark", "a mark has a name"),
-            ("job 7", "\"7\" is no jid"),
+            ("", "unknown command \"\""),
+            ("melt", "unknown command \"melt\""),
+            ("stop many", "invalid number of minions \"many\""),
+            ("stop 101%", "invalid number of minions \"101%\""),
+            ("thaw 3", "unexpected argument \"3\""),
+            ("mark", "`mark` needs a name"),
+            ("job 7", "invalid job id \"7\""),
         ] {
             let error = Order::parse(line).expect_err(line).to_string();
             assert!(error.starts_with(expect), "{error}");

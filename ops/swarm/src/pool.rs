@@ -106,12 +106,13 @@ impl Pool {
     /// on an I/O error.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
-        let with_path =
-            |error: Error| Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let with_path = |error: Error| {
+            Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
+        };
         let mut log = open_for_append(&path).map_err(with_path)?;
         flock(&log, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Error::other(format!(
-                "{}: another swarm works on this directory; give this one its own",
+                "{} is locked by another saltern-swarm; stop it, or pass a different --data-dir",
                 path.display()
             ))
         })?;
@@ -138,8 +139,8 @@ impl Pool {
         if valid_len < bytes.len() {
             if has_record(&bytes[valid_len + 1..]) {
                 let text = format!(
-                    "{}: damaged at byte {valid_len}; move the directory away and let the swarm \
-                     enrol anew",
+                    "{} is corrupt at byte {valid_len}; move the data directory aside and restart \
+                     the swarm, whose minions then enrol with new keys",
                     path.display()
                 );
                 return Err(Error::new(ErrorKind::InvalidData, text));
@@ -180,9 +181,9 @@ impl Pool {
         let outcome = state.next_sync.clone();
         loop {
             if let Some(outcome) = outcome.get() {
-                return outcome
-                    .clone()
-                    .map_err(|reason| Error::other(format!("{}: {reason}", self.path.display())));
+                return outcome.clone().map_err(|reason| {
+                    Error::other(format!("cannot write {}: {reason}", self.path.display()))
+                });
             }
 
             if state.syncing {
@@ -344,7 +345,12 @@ fn encode_record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStrExt;
 
     let name = path.as_os_str().as_bytes();
-    let too_long = |_| Error::new(ErrorKind::InvalidInput, format!("{}: too long", path.display()));
+    let too_long = |_| {
+        Error::new(
+            ErrorKind::InvalidInput,
+            format!("cannot store {}: its path or content is too long", path.display()),
+        )
+    };
     let name_len = u16::try_from(name.len()).map_err(too_long)?;
     let len = u32::try_from(3 + name.len() + bytes.len()).map_err(too_long)?;
 
@@ -398,7 +404,7 @@ impl Disk for Pool {
         match self.state.lock().files.get(path) {
             Some(contents) if contents.bytes().len() as u64 > bytes_max => {
                 let text =
-                    format!("{}: longer than the {bytes_max} bytes that fit here", path.display());
+                    format!("{}: the file exceeds the limit of {bytes_max} bytes", path.display());
                 Err(Error::new(ErrorKind::FileTooLarge, text))
             }
             found => Ok(found.map(|contents| contents.bytes().to_vec())),
@@ -504,7 +510,7 @@ mod tests {
         damaged[HEADER_BYTES + 1] ^= 1;
         std::fs::write(&log, &damaged).expect("the damaged log is written");
         let error = Pool::open(&log).err().expect("damage before the last record is an error");
-        assert!(error.to_string().contains("damaged at byte 0"), "{error}");
+        assert!(error.to_string().contains("corrupt at byte 0"), "{error}");
     }
 
     #[test]

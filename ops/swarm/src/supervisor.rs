@@ -39,7 +39,7 @@ const ORDERS_MAX: usize = 64;
 #[derive(Debug, thiserror::Error)]
 pub enum SwarmSupervisorError {
     /// Starting a worker, writing to it or waiting for it failed.
-    #[error("worker {number}: {source}")]
+    #[error("cannot start or communicate with worker process {number}: {source}")]
     Worker {
         /// The worker's number, counted from 1.
         number: usize,
@@ -47,7 +47,7 @@ pub enum SwarmSupervisorError {
         source: std::io::Error,
     },
     /// A worker exited by itself.
-    #[error("worker {number} has ended ({status}); what it complained of stands above")]
+    #[error("worker process {number} exited unexpectedly ({status}); see its error above")]
     Ended {
         /// The worker's number, counted from 1.
         number: usize,
@@ -55,7 +55,8 @@ pub enum SwarmSupervisorError {
         status: ExitStatus,
     },
     /// The control socket cannot be created.
-    #[error("--control {}: {source}; another swarm may be listening there", path.display())]
+    #[error("cannot listen on the control socket {}: {source}; check whether another swarm uses \
+             it, or pass a different --control", path.display())]
     Control {
         /// The path of the socket.
         path: PathBuf,
@@ -127,8 +128,9 @@ pub async fn run(
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         let pipes = child.stdin.take().zip(child.stdout.take());
-        let (stdin, stdout) =
-            pipes.ok_or_else(|| failed(std::io::Error::other("it has no pipes")))?;
+        let (stdin, stdout) = pipes.ok_or_else(|| {
+            failed(std::io::Error::other("its standard input and output are not connected"))
+        })?;
         workers.push(stdin);
         tasks.spawn(forward_worker_output(number, child, stdout, message_sender.clone()));
     }
@@ -304,7 +306,8 @@ async fn forward_worker_output(
                 }
             }
             Err(error) => {
-                tracing::error!(number, %error, "a worker printed a line that cannot be parsed")
+                tracing::error!(number, %error, "ignoring a line from a worker process that cannot be parsed; \
+                                 this is a bug")
             }
         }
     }

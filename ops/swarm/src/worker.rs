@@ -36,7 +36,7 @@ const SIGNATURES_MAX: usize = 100_000;
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
     /// The prefix does not yield a valid minion id.
-    #[error("--prefix: {0}")]
+    #[error("invalid --prefix: {0}")]
     Id(#[from] IdError),
     /// Files or sockets cannot be used.
     #[error(transparent)]

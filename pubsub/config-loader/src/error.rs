@@ -16,8 +16,10 @@ pub enum ConfigLoadError {
     },
 
     /// A file is too long to be a configuration file.
-    #[error("{path} exceeds the limit of {limit} bytes for a configuration file; check that it is \
-             the right file")]
+    #[error(
+        "{path} exceeds the limit of {limit} bytes for a configuration file; check that it is \
+             the right file"
+    )]
     TooLong {
         /// The file.
         path: PathBuf,

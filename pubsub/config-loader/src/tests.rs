@@ -140,5 +140,8 @@ fn an_invalid_variable_is_named_with_its_problem() {
 fn an_invalid_flag_is_named_with_its_problem() {
     let error = read_flags::<ServerKeys>(&[("port", "many")]).expect_err("not a number");
 
-    assert_eq!(error.to_string(), "--port: invalid value \"many\": expected a non-negative integer");
+    assert_eq!(
+        error.to_string(),
+        "--port: invalid value \"many\": expected a non-negative integer"
+    );
 }

@@ -23,7 +23,10 @@ const SALT_KEYS: &[(&str, &str)] = &[
         "master_finger verify_master_* master_sign_* always_verify_signature",
         "set `ca_fingerprint` on minions instead, to verify the masters",
     ),
-    ("pki_dir cachedir sock_dir root_dir pidfile", "use `data_dir` instead, which holds all persistent data"),
+    (
+        "pki_dir cachedir sock_dir root_dir pidfile",
+        "use `data_dir` instead, which holds all persistent data",
+    ),
     ("user sudo_user", "set `User=` in the systemd unit instead"),
     (
         "log_file log_level_logfile log_fmt_* log_datefmt* log_granular_levels",
@@ -47,13 +50,19 @@ const SALT_KEYS: &[(&str, &str)] = &[
          error)",
     ),
     ("keep_jobs", "use `keep_jobs_seconds` on masters instead"),
-    ("publisher_acl* external_auth client_acl*", "grant access with `saltern token create` instead"),
+    (
+        "publisher_acl* external_auth client_acl*",
+        "grant access with `saltern token create` instead",
+    ),
     (
         "job_cache master_job_cache ext_job_cache cache_jobs return event_return*",
         "remove it, because the cluster always stores jobs and returns",
     ),
-    ("cluster_* syndic_* order_masters", "remove it, and add masters to the cluster with `saltern-master \
-                                 join`"),
+    (
+        "cluster_* syndic_* order_masters",
+        "remove it, and add masters to the cluster with `saltern-master \
+                                 join`",
+    ),
     (
         "include default_include",
         "remove it, and put additional files in the `.d` directory next to this file",

@@ -86,8 +86,10 @@ pub enum SessionError {
     },
     /// An earlier send was cancelled or failed partway through a message, so no further message can
     /// be sent.
-    #[error("the session with {peer} is no longer usable because an earlier message was only \
-             partly sent")]
+    #[error(
+        "the session with {peer} is no longer usable because an earlier message was only \
+             partly sent"
+    )]
     SendInterrupted {
         /// The peer's address.
         peer: String,

@@ -56,8 +56,10 @@ pub enum FrameError {
     #[error("the peer's ZeroMQ READY command {0}")]
     Ready(&'static str),
     /// The READY command names the wrong socket type for this connection.
-    #[error("the peer is a ZeroMQ {found:?} socket, but {expected} was expected; check that it \
-             uses the right port")]
+    #[error(
+        "the peer is a ZeroMQ {found:?} socket, but {expected} was expected; check that it \
+             uses the right port"
+    )]
     SocketType {
         /// The socket type that the peer announced.
         found: String,
@@ -95,7 +97,9 @@ pub(super) fn check_greeting(bytes: &[u8; GREETING_BYTES]) -> Result<(), FrameEr
         return Err(FrameError::Greeting("is not ZeroMQ's protocol (ZMTP)"));
     }
     if bytes[10] < 3 {
-        return Err(FrameError::Greeting("is for ZeroMQ protocol version 2 or older, which is not supported"));
+        return Err(FrameError::Greeting(
+            "is for ZeroMQ protocol version 2 or older, which is not supported",
+        ));
     }
     if &bytes[12..16] != b"NULL" || bytes[16..32].iter().any(|byte| *byte != 0) {
         return Err(FrameError::Greeting("requests a ZeroMQ security mechanism other than NULL"));

@@ -165,8 +165,10 @@ pub(super) async fn connect(
     // Try each address in turn, and remember the most recent error.
     let candidates: Vec<_> = resolved.map_err(address_error)?.collect();
     let attempt_timeout = timeout / cast::saturating::<u32>(candidates.len().max(1));
-    let mut last_error =
-        address_error(std::io::Error::new(std::io::ErrorKind::NotFound, "the host name does not resolve to any address"));
+    let mut last_error = address_error(std::io::Error::new(
+        std::io::ErrorKind::NotFound,
+        "the host name does not resolve to any address",
+    ));
     for candidate in candidates {
         last_error =
             match tokio::time::timeout(attempt_timeout, TcpStream::connect(candidate)).await {

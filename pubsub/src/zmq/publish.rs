@@ -183,8 +183,11 @@ impl Fanout for ZmqFanout {
             self.hub.queued_bytes.fetch_sub(len, Relaxed);
             self.hub.dropped_frames.fetch_add(1, Relaxed);
             increment(&self.hub.violation_log.counters.unpublished);
-            tracing::error!(bytes = len, "dropped a broadcast message to minions because the send queue is \
-                                 full; check the load on this master");
+            tracing::error!(
+                bytes = len,
+                "dropped a broadcast message to minions because the send queue is \
+                                 full; check the load on this master"
+            );
         }
     }
 
@@ -275,7 +278,9 @@ pub(super) async fn fanout(
     match started_receiver.await {
         Ok(Ok(())) => Ok(fanout),
         Ok(Err(error)) => Err(address_error(std::io::Error::other(error))),
-        Err(_) => Err(address_error(std::io::Error::other("cannot start the thread that broadcasts jobs to minions"))),
+        Err(_) => Err(address_error(std::io::Error::other(
+            "cannot start the thread that broadcasts jobs to minions",
+        ))),
     }
 }
 

@@ -113,8 +113,10 @@ impl LinkState {
     /// Fails if the message exceeds the size limit or the connection has ended.
     pub(super) async fn reserve_outbound(&self, len: usize) -> Result<(), TransportError> {
         if len > NOISE_MESSAGE_BYTES_MAX {
-            let cause = format!("a message of {len} bytes exceeds the limit of \
-                                 {NOISE_MESSAGE_BYTES_MAX} bytes");
+            let cause = format!(
+                "a message of {len} bytes exceeds the limit of \
+                                 {NOISE_MESSAGE_BYTES_MAX} bytes"
+            );
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }
 

@@ -251,7 +251,9 @@ pub enum CallError {
     NoQuorum,
     /// The change may or may not have been committed. The minion should retry, which is safe
     /// because every call is idempotent.
-    #[error("the outcome is unknown because the master cannot confirm the request; it is safe to retry")]
+    #[error(
+        "the outcome is unknown because the master cannot confirm the request; it is safe to retry"
+    )]
     Unknown,
     /// The master is overloaded. The minion should retry after a delay.
     #[error("the master is busy; retry in {retry_after_ms} ms")]

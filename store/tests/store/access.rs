@@ -101,7 +101,10 @@ fn an_operator_may_only_run_its_allowed_functions_on_its_allowed_minions() {
             Ok(Reply::Opened { .. })
         ));
 
-        assert_denied(open_job_as(&mut replica, ci(), 2, "cmd.run", &[1]), "is not allowed to run cmd.run");
+        assert_denied(
+            open_job_as(&mut replica, ci(), 2, "cmd.run", &[1]),
+            "is not allowed to run cmd.run",
+        );
         assert_denied(
             open_job_as(&mut replica, ci(), 3, "test.ping", &[1, 3]),
             "is not allowed to access db1",
@@ -198,8 +201,14 @@ fn an_actor_may_send_to_the_mine_only_functions_that_it_may_run() {
     };
 
     assert_denied(send(1, &["cmd.run", "id"], &[]), "is not allowed to run cmd.run");
-    assert_denied(send(2, &["x", "id"], &[("mine_function", "cmd.run")]), "is not allowed to run cmd.run");
-    assert_denied(send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]), "is not allowed to run cmd.run");
+    assert_denied(
+        send(2, &["x", "id"], &[("mine_function", "cmd.run")]),
+        "is not allowed to run cmd.run",
+    );
+    assert_denied(
+        send(3, &[], &[("name", "cmd.run"), ("cmd", "id")]),
+        "is not allowed to run cmd.run",
+    );
     assert!(matches!(send(4, &["x"], &[("mine_function", "test.ping")]), Ok(Reply::Opened { .. })));
 }
 

@@ -347,7 +347,10 @@ mod tests {
             panic!("the deeply nested mine value was accepted")
         };
 
-        assert!(reason.contains("the mine value of f: a value exceeds the limit of 64 levels"), "{reason}");
+        assert!(
+            reason.contains("the mine value of f: a value exceeds the limit of 64 levels"),
+            "{reason}"
+        );
         let Err(CallError::Invalid(reason)) =
             check_facts(&Map::from_iter([("a".to_owned(), deep)]))
         else {

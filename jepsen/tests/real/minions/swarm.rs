@@ -399,7 +399,7 @@ async fn a_swarm_obeys_its_commands_and_keeps_its_keys() -> anyhow::Result<()> {
     ensure!(view.returns.len() == FEW && view.missing.is_empty(), "{:?}", view.missing);
 
     let error = swarm.send_command("melt").await.expect_err("there is no such order").to_string();
-    ensure!(error.contains("is no order"), "{error}");
+    ensure!(error.contains("unknown command"), "{error}");
     swarm.quit().await?;
 
     // A swarm on the same directory has the same keys, so no minion has to be accepted again.

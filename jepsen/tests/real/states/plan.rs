@@ -326,7 +326,11 @@ impl PlanScenario {
         ensure!(!seen.contains("minion-2"), "{seen}");
 
         self.check_output(&format!("{limited} apply {plain}"), 77, &["is not allowed to access"])?;
-        self.check_output(&format!("{limited} apply {with_code}"), 77, &["is not allowed to run cmd.run"])?;
+        self.check_output(
+            &format!("{limited} apply {with_code}"),
+            77,
+            &["is not allowed to run cmd.run"],
+        )?;
         self.check_output(
             &format!("{limited} deploy minion-4"),
             77,
@@ -345,11 +349,7 @@ impl PlanScenario {
     /// 64 is a usage error, and 66 means missing input. `plan` is the id of a stored dry run.
     fn mistakes_get_helpful_errors(&self, plan: &str) -> anyhow::Result<()> {
         for (line, code, message) in [
-            (
-                "apply yesterday",
-                64,
-                "copy it from the last line of the output of `saltern plan`",
-            ),
+            ("apply yesterday", 64, "copy it from the last line of the output of `saltern plan`"),
             (
                 "apply 20261123000630290107",
                 1,

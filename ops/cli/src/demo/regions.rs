@@ -362,7 +362,7 @@ mod tests {
         let refused = distances(&regions("eu,us,ap"), &[80, 150], 3)
             .expect_err("a round trip is missing")
             .to_string();
-        assert!(refused.contains("write one each for eu-us, eu-ap, us-ap"), "{refused}");
+        assert!(refused.contains("specify one for each of eu-us, eu-ap, us-ap"), "{refused}");
         let refused =
             distances(&regions("eu,us,ap"), &[80, 150, 220], 2).expect_err("too few").to_string();
         assert!(refused.contains("2 masters cannot be in 3 regions"), "{refused}");

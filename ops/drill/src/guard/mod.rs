@@ -59,8 +59,10 @@ pub enum AbortReason {
         missing: Vec<String>,
     },
     /// Two masters have different replicated state at the same log index.
-    #[error("masters {one} and {other} have different cluster state at log index {entry}, which \
-             indicates a bug or corrupt data")]
+    #[error(
+        "masters {one} and {other} have different cluster state at log index {entry}, which \
+             indicates a bug or corrupt data"
+    )]
     StateMismatch {
         /// The master whose state hash was seen first.
         one: String,
@@ -73,8 +75,10 @@ pub enum AbortReason {
     #[error("master {0} quarantined itself because its data may be corrupt; check its log")]
     Quarantine(String),
     /// A master's disk has too little free space.
-    #[error("master {master} is low on disk space: its free space is {percent}% of the configured \
-             reserve, and the scenario requires {least}%")]
+    #[error(
+        "master {master} is low on disk space: its free space is {percent}% of the configured \
+             reserve, and the scenario requires {least}%"
+    )]
     LowDiskSpace {
         /// The master whose disk is low on space.
         master: String,

@@ -253,11 +253,20 @@ fn abort_reasons_have_messages_with_their_figures() {
             "no write was acknowledged for 9 ms, which is more than twice the scenario's objective of 4 ms",
         ),
         (quorum, "too few voters are healthy: 1 of 3, and a majority is 2 (unhealthy: m1, m3)"),
-        (hashes, "masters m1 and m3 have different cluster state at log index 7, which indicates a bug \
-             or corrupt data"),
-        (AbortReason::Undo("m2 is silent".into()), "cannot confirm that the drill's changes were undone: m2 is silent"),
+        (
+            hashes,
+            "masters m1 and m3 have different cluster state at log index 7, which indicates a bug \
+             or corrupt data",
+        ),
+        (
+            AbortReason::Undo("m2 is silent".into()),
+            "cannot confirm that the drill's changes were undone: m2 is silent",
+        ),
         (AbortReason::Action("x".into()), "a step of the scenario failed: x"),
-        (AbortReason::Steady("m2 is silent".into()), "the cluster was unhealthy before any fault was injected: m2 is silent"),
+        (
+            AbortReason::Steady("m2 is silent".into()),
+            "the cluster was unhealthy before any fault was injected: m2 is silent",
+        ),
         (AbortReason::Operator, "the operator interrupted the drill"),
     ] {
         let message = reason.to_string();

@@ -179,7 +179,9 @@ pub(super) fn check_jobs(
     for note in notes {
         if let Note::Ran { minion, jobs, failed } = note {
             if let Some(error) = failed {
-                unknown.push(format!("cannot read the list of test jobs that minion {minion} ran: {error}"));
+                unknown.push(format!(
+                    "cannot read the list of test jobs that minion {minion} ran: {error}"
+                ));
                 continue;
             }
 
@@ -187,7 +189,9 @@ pub(super) fn check_jobs(
             for (jid, times) in jobs {
                 executions.insert((minion, jid), *times);
                 if *times > 1 {
-                    duplicated.add(format!("minion {minion} ran job {jid} {times} times instead of once"));
+                    duplicated.add(format!(
+                        "minion {minion} ran job {jid} {times} times instead of once"
+                    ));
                 }
             }
         }
@@ -218,7 +222,9 @@ pub(super) fn check_jobs(
         };
 
         for (master, ..) in records.iter().filter(|(_, known, ..)| !known) {
-            lost.add(format!("job {jid} was acknowledged, but master {master} has no record of it"));
+            lost.add(format!(
+                "job {jid} was acknowledged, but master {master} has no record of it"
+            ));
         }
 
         for minion in targeted {

@@ -269,9 +269,10 @@ fn evaluate_objectives(
         let missing = findings.minions_missing.len();
         let (measured, met) = match (missing, findings.minion_gaps_ms) {
             (0, None) => ("no minion lost its master".to_owned(), Some(true)),
-            (0, Some(spread)) => {
-                (format!("{} ms (sample size {})", spread.p99, spread.count), Some(spread.p99 <= objective))
-            }
+            (0, Some(spread)) => (
+                format!("{} ms (sample size {})", spread.p99, spread.count),
+                Some(spread.p99 <= objective),
+            ),
             (missing, _) => (format!("{missing} did not reconnect"), Some(false)),
         };
 
@@ -360,9 +361,10 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
                 other == jid && returned.contains(minion)
             });
             if has_returned {
-                violations
-                    .push(format!("minion {minion} returned a result for job {jid} although its key \
-                                 was rejected"));
+                violations.push(format!(
+                    "minion {minion} returned a result for job {jid} although its key \
+                                 was rejected"
+                ));
             }
         }
     }
@@ -388,12 +390,12 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
         }
 
         if let Note::Restored { differs, .. } = note {
-            violations.extend(
-                differs
-                    .iter()
-                    .map(|difference| format!("the cluster restored from the backup differs from the original: \
-                                 {difference}")),
-            );
+            violations.extend(differs.iter().map(|difference| {
+                format!(
+                    "the cluster restored from the backup differs from the original: \
+                                 {difference}"
+                )
+            }));
         }
         if let Note::Unwell { words, .. } = note {
             violations.push(format!("the cluster did not recover in time: {words}"));

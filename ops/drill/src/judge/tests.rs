@@ -212,7 +212,11 @@ fn later_write_with_a_lower_log_index_is_a_loss() {
 
 #[test]
 fn stale_consistent_read_is_a_loss() {
-    assert_one_loss(successful_drill(), vec![read(8_000, 1_003)], "returned 1003 for a consistent read");
+    assert_one_loss(
+        successful_drill(),
+        vec![read(8_000, 1_003)],
+        "returned 1003 for a consistent read",
+    );
 
     // Reading a newer value is fine, and so is reading a write whose outcome is unknown.
     let mut notes = successful_drill();

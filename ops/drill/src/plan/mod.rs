@@ -277,16 +277,21 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     let required = &scenario.preconditions;
     let mut refused = Vec::new();
     if !cluster.drills_allowed {
-        refused
-            .push("drills are disabled on this cluster; enable them with `saltern config set \
-                   drills_allowed true`".into());
+        refused.push(
+            "drills are disabled on this cluster; enable them with `saltern config set \
+                   drills_allowed true`"
+                .into(),
+        );
     }
     if let Some(other_drill) = &cluster.running_drill {
         refused.push(format!("another drill is running ({other_drill}); wait for it to finish"));
     }
     if !cluster.quorum || cluster.leader.is_none() {
-        refused.push("the cluster has no quorum, so a drill cannot start; check `saltern cluster \
-                      status`".into());
+        refused.push(
+            "the cluster has no quorum, so a drill cannot start; check `saltern cluster \
+                      status`"
+                .into(),
+        );
     }
 
     // A fault can only be cleared through the API of the master that has it.
@@ -324,11 +329,14 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     if let Some(hours) = required.backup_hours_max
         && cluster.backup_age_s.is_none_or(|age| age > hours * 3_600)
     {
-        let age = cluster
-            .backup_age_s
-            .map_or_else(|| "there is none".into(), |age| format!("the newest is {} h old", age / 3_600));
-        refused.push(format!("the scenario needs a scheduled backup from the last {hours} h, but \
-                              {age}; see how-to/backup.md in the documentation"));
+        let age = cluster.backup_age_s.map_or_else(
+            || "there is none".into(),
+            |age| format!("the newest is {} h old", age / 3_600),
+        );
+        refused.push(format!(
+            "the scenario needs a scheduled backup from the last {hours} h, but \
+                              {age}; see how-to/backup.md in the documentation"
+        ));
     }
 
     refused
@@ -351,7 +359,10 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
 
     let Some(text) = &action.target else { return Ok(Vec::new()) };
     let target = Target::parse(text)?;
-    let leader = cluster.leader.as_deref().ok_or("the cluster has no leader; check `saltern cluster status`")?;
+    let leader = cluster
+        .leader
+        .as_deref()
+        .ok_or("the cluster has no leader; check `saltern cluster status`")?;
 
     let names_where = |matches: &dyn Fn(&MasterFacts) -> bool| -> Vec<String> {
         cluster
@@ -411,7 +422,8 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
                 .min_by_key(|(_, count)| *count);
             let Some((region, _)) = smallest else {
                 return Err("the scenario needs masters in at least two regions, but all are in \
-                            one".into());
+                            one"
+                .into());
             };
 
             names_where(&|master| master.region == region)
@@ -423,7 +435,10 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
 
     if targeted.is_empty() {
         let known: Vec<&str> = cluster.masters.iter().map(|master| &*master.name).collect();
-        return Err(format!("target {text:?} matches no master; the masters are {}", known.join(", ")));
+        return Err(format!(
+            "target {text:?} matches no master; the masters are {}",
+            known.join(", ")
+        ));
     }
 
     Ok(targeted)
@@ -550,7 +565,9 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
                 action.offset_ms.unwrap_or(0) / 1_000
             )
         }
-        ActionKind::Transfer if masters.is_empty() => "transfer leadership to another master".into(),
+        ActionKind::Transfer if masters.is_empty() => {
+            "transfer leadership to another master".into()
+        }
         ActionKind::Transfer => format!("transfer leadership to {targets}"),
         ActionKind::Drain => {
             format!("drain {targets}, and undrain after {seconds} s")
@@ -562,7 +579,8 @@ fn describe_action(action: &Action, masters: &[String], cluster: &ClusterFacts) 
         }
         ActionKind::Restore => {
             "restore a backup into a temporary cluster on this machine, and compare it with the \
-             original".into()
+             original"
+                .into()
         }
         ActionKind::Wait => format!("wait for {seconds} s"),
     }

@@ -61,10 +61,12 @@ pub fn render(report: &Report) -> String {
     // A drill that was aborted or has no clear verdict must not look green in CI.
     match (&report.aborted, findings.verdict) {
         (Some(reason), _) => add_case("drill ran to completion", Some(false), reason),
-        (None, Verdict::Unknown) => {
-            add_case("verdict", Some(false), "the verdict is unknown because some checks were inconclusive; \
-                                 run the drill again")
-        }
+        (None, Verdict::Unknown) => add_case(
+            "verdict",
+            Some(false),
+            "the verdict is unknown because some checks were inconclusive; \
+                                 run the drill again",
+        ),
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => {
             add_case("drill ran to completion", Some(true), "")
         }

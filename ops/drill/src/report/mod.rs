@@ -289,8 +289,10 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     }
 
     if let Some(reason) = aborted {
-        actions.push(format!("The drill was aborted: {reason}. Find the cause before you run it \
-                              again."));
+        actions.push(format!(
+            "The drill was aborted: {reason}. Find the cause before you run it \
+                              again."
+        ));
     }
 
     // List the missed objectives. Lost and duplicated operations were covered above.

@@ -48,7 +48,9 @@ fn header(report: &Report) -> Markup {
     // `class` is the CSS class of the verdict's box.
     let (class, explanation) = match findings.verdict {
         Verdict::Pass => ("pass", "Every objective was met.".to_owned()),
-        Verdict::Missed => ("bad", "An objective was missed or a guarantee was violated.".to_owned()),
+        Verdict::Missed => {
+            ("bad", "An objective was missed or a guarantee was violated.".to_owned())
+        }
         Verdict::Aborted => {
             let reason = report.aborted.as_deref().unwrap_or("no reason was recorded");
             ("open", format!("The drill was aborted: {reason}."))

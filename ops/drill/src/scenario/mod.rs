@@ -328,7 +328,10 @@ fn check_settings(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     if scenario.actions.is_empty() || scenario.actions.len() > ACTIONS_MAX {
         return Err((
             "actions",
-            format!("invalid number of actions ({}); a scenario must have 1 to {ACTIONS_MAX}", scenario.actions.len()),
+            format!(
+                "invalid number of actions ({}); a scenario must have 1 to {ACTIONS_MAX}",
+                scenario.actions.len()
+            ),
         ));
     }
 
@@ -394,8 +397,10 @@ fn check_action(action: &Action) -> Result<(), String> {
     if let Some(extra) = given.iter().find(|key| !required.contains(key) && !optional.contains(key))
     {
         let known = [&["at_ms"][..], required, optional].concat().join(", ");
-        return Err(format!("the key {extra} does not apply to this action; the valid keys are \
-                            {known}"));
+        return Err(format!(
+            "the key {extra} does not apply to this action; the valid keys are \
+                            {known}"
+        ));
     }
 
     if let Some(target) = &action.target {

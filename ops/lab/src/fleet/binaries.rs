@@ -18,7 +18,8 @@ pub struct Binaries {
 /// The error for a Saltern program that was not found next to the running program.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{name} is not beside this program (in {dir}): build it with `cargo build --workspace --bins`"
+    "program {name} not found in {dir}; install it in that directory, or build it with `cargo \
+     build --workspace --bins`"
 )]
 pub struct MissingBinary {
     name: &'static str,

@@ -32,7 +32,7 @@ pub enum BringUpError {
     #[error(transparent)]
     Fleet(#[from] FleetError),
     /// An API request to a master failed.
-    #[error("{what}: {cause}")]
+    #[error("cannot {what}: {cause}")]
     Refused {
         /// A description of the request.
         what: String,
@@ -43,7 +43,7 @@ pub enum BringUpError {
     #[error("{0}")]
     ProcessExited(String),
     /// A condition did not become true in time.
-    #[error("waited {seconds} s for {what} in vain; last seen: {seen}")]
+    #[error("timed out after {seconds} s waiting for {what}; last status: {seen}")]
     TimedOut {
         /// A description of the awaited condition.
         what: String,
@@ -87,12 +87,12 @@ impl Cluster {
         progress: ProgressCallback<'_>,
     ) -> Result<Self, BringUpError> {
         let mut fleet = Fleet::lay_out(plan)?;
-        progress("making the cluster: saltern-master init");
+        progress("creating the cluster: saltern-master init");
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let mut cluster = Self { fleet, ca_fingerprint };
         cluster
-            .wait_for_status("the first master to lead", |status| {
+            .wait_for_status("the first master to become the leader", |status| {
                 status.quorum && status.leader.is_some()
             })
             .await?;
@@ -103,7 +103,7 @@ impl Cluster {
             let token = cluster.join_token(cast::saturating::<u32>(others)).await?;
             for number in 1..=others {
                 progress(&format!(
-                    "joining {}: saltern-master join",
+                    "adding {} to the cluster: saltern-master join",
                     cluster.fleet.masters[number].name
                 ));
                 cluster.fleet.join(number, &token)?;
@@ -111,7 +111,7 @@ impl Cluster {
             }
         }
 
-        progress("waiting until every master votes");
+        progress("waiting for every master to become a voter");
         cluster.wait_for_voters(others + 1).await?;
         Ok(cluster)
     }
@@ -125,22 +125,23 @@ impl Cluster {
         progress: ProgressCallback<'_>,
     ) -> Result<(), BringUpError> {
         let count = self.fleet.minions.len();
-        progress(&format!("starting {count} minions"));
+        let noun = if count == 1 { "minion" } else { "minions" };
+        progress(&format!("starting {count} {noun}"));
         for number in 0..count {
             self.fleet.write_minion_config(number, &self.ca_fingerprint)?;
             self.fleet.start_minion(number)?;
         }
 
-        progress("waiting for their keys");
-        self.wait(0, "every key to be pending", "/v1/keys", move |keys: &Vec<KeyView>| {
+        progress("waiting for the minions to submit their keys");
+        self.wait(0, "every minion's key to be pending", "/v1/keys", move |keys: &Vec<KeyView>| {
             keys.iter().filter(|key| key.state == KeyState::Pending).count() == count
         })
         .await?;
 
-        progress("accepting them on master-1: saltern key accept --all");
+        progress("accepting the keys on master-1: saltern key accept --all");
         self.accept_all(0).await?;
 
-        progress("waiting until every minion is connected and has told its grains");
+        progress("waiting for every minion to connect and report its grains");
         for number in 0..self.fleet.masters.len() {
             self.wait_for_connected(number, count).await?;
         }
@@ -167,7 +168,7 @@ impl Cluster {
         let response =
             self.client(0).post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await;
         let refused = |error: saltern_client::ClientError| BringUpError::Refused {
-            what: "asking for a join token".into(),
+            what: "create a join token".into(),
             cause: error.to_string(),
         };
         response.map(|response| response.value.token).map_err(refused)
@@ -185,7 +186,7 @@ impl Cluster {
         let response =
             self.client_of(&numbers).post::<_, KeyChanges>("/v1/keys/accept", &decision).await;
         response.map(|response| response.value).map_err(|error| BringUpError::Refused {
-            what: "accepting keys".into(),
+            what: "accept the minions' keys".into(),
             cause: error.to_string(),
         })
     }
@@ -206,7 +207,8 @@ impl Cluster {
 
         for number in 0..self.fleet.masters.len() {
             if self.fleet.masters[number].process.is_some() {
-                let what = format!("{count} masters to vote, as master {} sees it", number + 1);
+                let what =
+                    format!("the number of voters to reach {count} on master {}", number + 1);
                 let wait = self.wait(
                     number,
                     &what,
@@ -238,7 +240,9 @@ impl Cluster {
                 // The outer `None` means never started. The inner `None` means still running.
                 match process.map(|process| process.exit_message()) {
                     None => {
-                        return Err(BringUpError::ProcessExited(format!("{name} is not started")));
+                        return Err(BringUpError::ProcessExited(format!(
+                            "{name} has not been started"
+                        )));
                     }
                     Some(Some(ended)) => return Err(BringUpError::ProcessExited(ended)),
                     Some(None) => {}
@@ -265,7 +269,7 @@ impl Cluster {
         match tokio::time::timeout(within, poll).await {
             Ok(result) => result,
             Err(_) => Err(BringUpError::TimedOut {
-                what: format!("{name} to serve"),
+                what: format!("{name} to become ready"),
                 seconds: within.as_secs(),
                 seen: last_seen,
             }),
@@ -280,7 +284,7 @@ impl Cluster {
         number: usize,
         count: usize,
     ) -> Result<(), BringUpError> {
-        let what = format!("{count} minions to be connected");
+        let what = format!("the number of connected minions to reach {count}");
         let all = move |list: &MinionList| {
             list.minions.iter().filter(|minion| minion.presence == Presence::Connected).count()
                 == count
@@ -297,8 +301,13 @@ impl Cluster {
             let known = |view: &saltern_wire::api::MinionView| {
                 view.grains.as_ref().is_some_and(|map| map.contains_key("os"))
             };
-            self.wait(number, &format!("the grains of {id}"), &format!("/v1/minions/{id}"), known)
-                .await?;
+            self.wait(
+                number,
+                &format!("minion {id} to report its grains"),
+                &format!("/v1/minions/{id}"),
+                known,
+            )
+            .await?;
         }
         Ok(())
     }

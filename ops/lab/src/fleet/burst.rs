@@ -147,8 +147,10 @@ impl Burst {
                 submitted.targeted.iter().filter(|minion| !view.returns.contains_key(*minion))
             {
                 let reason = view.missing.iter().find(|missing| missing.minion == *minion);
-                let reason = reason
-                    .map_or_else(|| "no reason is given".into(), |missing| missing.reason.clone());
+                let reason = reason.map_or_else(
+                    || "no reason was reported".into(),
+                    |missing| missing.reason.clone(),
+                );
                 tally.lost.push((number, minion.clone(), reason));
             }
 

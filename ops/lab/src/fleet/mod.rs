@@ -101,7 +101,7 @@ pub enum FleetError {
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// A file could not be written.
-    #[error("{path}: {source}")]
+    #[error("cannot write {path}: {source}")]
     File {
         /// The file or directory that could not be written.
         path: PathBuf,
@@ -112,7 +112,10 @@ pub enum FleetError {
     #[error(transparent)]
     Relay(#[from] RelayError),
     /// No set of ports is free at this address.
-    #[error("no free ports on {0}: stop what listens there, or wait a moment")]
+    #[error(
+        "cannot find enough free ports on {0}; stop the programs that listen there, or try \
+             again in a moment"
+    )]
     Ports(Ipv4Addr),
 }
 
@@ -324,7 +327,10 @@ impl Fleet {
             |word: &&str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
         let fingerprint = stdout.split_whitespace().find(is_fingerprint);
         fingerprint.map(str::to_owned).ok_or_else(|| {
-            let cause = format!("`saltern-master init` named no CA fingerprint; it said: {stdout}");
+            let cause = format!(
+                "`saltern-master init` did not print a CA fingerprint, which is a \
+                                 bug; its output was: {stdout}"
+            );
             ProcessError::Failed { name: master.name.clone(), cause }.into()
         })
     }

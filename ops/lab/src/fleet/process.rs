@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(5);
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
     /// The process could not be started.
-    #[error("{name} cannot be started from {program}: {source}")]
+    #[error("cannot start {name} ({program}): {source}")]
     Start {
         /// The name of the master, minion or program.
         name: String,
@@ -178,7 +178,7 @@ impl Process {
     pub fn exit_message(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok().flatten()?;
         Some(format!(
-            "{} ended ({status}); the end of {}:\n{}",
+            "{} exited ({status}); the last lines of {} are:\n{}",
             self.name,
             self.log.display(),
             tail(&self.log)

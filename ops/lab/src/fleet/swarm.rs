@@ -35,13 +35,13 @@ const LOG_TAIL_BYTES: usize = 2_000;
 #[derive(Debug, thiserror::Error)]
 pub enum SwarmError {
     /// The swarm could not be started, or a pipe to it failed.
-    #[error("the swarm: {0}")]
+    #[error("cannot start or communicate with saltern-swarm: {0}")]
     Io(#[from] std::io::Error),
     /// The swarm has exited. Holds the end of its log.
-    #[error("the swarm has ended; the end of its log:\n{0}")]
+    #[error("saltern-swarm exited unexpectedly; the last lines of its log are:\n{0}")]
     Exited(String),
     /// The swarm rejected a command, or did not reply to it properly.
-    #[error("the swarm did not take the order {order:?}: {cause}")]
+    #[error("the command {order:?} to saltern-swarm failed: {cause}")]
     CommandFailed {
         /// The command that was sent.
         order: String,
@@ -49,7 +49,7 @@ pub enum SwarmError {
         cause: String,
     },
     /// A condition did not become true in time.
-    #[error("waited {seconds} s for {what} in vain; last seen: {seen:?}")]
+    #[error("timed out after {seconds} s waiting for {what}; last status: {seen:?}")]
     TimedOut {
         /// A description of the awaited condition.
         what: String,
@@ -133,7 +133,10 @@ impl Swarm {
         let stdin = child.stdin.take();
 
         // Sort the swarm's JSON output lines into events and replies, in the background.
-        let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
+        let stdout = child
+            .stdout
+            .take()
+            .ok_or_else(|| std::io::Error::other("its standard output is not connected"))?;
         let (event_sender, events) = mpsc::unbounded_channel();
         let (reply_sender, replies) = mpsc::unbounded_channel();
         let reader = tokio::spawn(async move {
@@ -146,7 +149,10 @@ impl Swarm {
                     Ok(SwarmLine::Event(event)) => drop(event_sender.send(event)),
                     Ok(SwarmLine::Done(done)) => drop(reply_sender.send(Ok(done))),
                     Ok(SwarmLine::Error(cause)) => drop(reply_sender.send(Err(cause))),
-                    Err(error) => eprintln!("the swarm said {line:?}: {error}"),
+                    Err(error) => eprintln!(
+                        "ignoring a line from saltern-swarm that cannot be parsed, \
+                                 {line:?}: {error}"
+                    ),
                 }
             }
         });
@@ -182,16 +188,20 @@ impl Swarm {
         })?;
 
         swarm
-            .wait("every key to be pending", COMMAND_TIMEOUT, |stats| stats.pending == count)
+            .wait("every minion's key to be pending", COMMAND_TIMEOUT, |stats| {
+                stats.pending == count
+            })
             .await?;
         let accepted = cluster.accept_all(0).await?;
         anyhow::ensure!(
             accepted.changed.len() == count,
-            "{} keys were accepted",
+            "accepted {} of the {count} keys of the simulated minions",
             accepted.changed.len()
         );
 
-        swarm.wait("every minion to work", COMMAND_TIMEOUT, |stats| stats.ready == count).await?;
+        swarm
+            .wait("every minion to be ready", COMMAND_TIMEOUT, |stats| stats.ready == count)
+            .await?;
         Ok(swarm)
     }
 
@@ -199,7 +209,10 @@ impl Swarm {
     ///
     /// Fails if the swarm rejects the command, has exited, or does not reply in time.
     pub async fn send_command(&mut self, command: &str) -> Result<SwarmCommandResult, SwarmError> {
-        let stdin = self.stdin.as_mut().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
+        let stdin = self
+            .stdin
+            .as_mut()
+            .ok_or_else(|| std::io::Error::other("its standard input is closed"))?;
         stdin.write_all(format!("{command}\n").as_bytes()).await?;
         stdin.flush().await?;
 
@@ -209,7 +222,7 @@ impl Swarm {
             Ok(Some(Ok(done))) => Ok(done),
             Ok(Some(Err(cause))) => Err(command_error(&cause)),
             Ok(None) => Err(self.exited_error()),
-            Err(_) => Err(command_error("no answer in time")),
+            Err(_) => Err(command_error("timed out waiting for the response")),
         }
     }
 
@@ -220,7 +233,7 @@ impl Swarm {
         let done = self.send_command("figures").await?;
         done.figures.map(|figures| *figures).ok_or_else(|| SwarmError::CommandFailed {
             order: done.order,
-            cause: "it gave no figures".into(),
+            cause: "the response contains no statistics".into(),
         })
     }
 

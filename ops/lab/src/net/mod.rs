@@ -65,13 +65,13 @@ impl Host {
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
     /// The hosts or their links could not be created.
-    #[error("hosts cannot be made: {0}")]
+    #[error("cannot set up the simulated network: {0}")]
     Setup(String),
     /// The rules of a network partition could not be applied or read.
-    #[error("a grudge between hosts: {0}")]
+    #[error("cannot change or read the partition rules of the simulated network: {0}")]
     Change(String),
     /// A TUN device or the thread of the switch could not be set up.
-    #[error("a switch's device: {0}")]
+    #[error("cannot set up a TUN device for the simulated network: {0}")]
     Device(#[from] std::io::Error),
 }
 
@@ -284,7 +284,9 @@ pub const CGROUP_VARIABLE_NAME: &str = "SALTERN_REAL_CGROUP";
 ///
 /// Fails if the script cannot be written.
 pub fn write_launcher(dir: &Path, program: &Path) -> Result<PathBuf, MissingPrerequisite> {
-    let failed = |error: std::io::Error| MissingPrerequisite(format!("{}: {error}", dir.display()));
+    let failed = |error: std::io::Error| {
+        MissingPrerequisite(format!("cannot write a launcher script in {}: {error}", dir.display()))
+    };
     std::fs::create_dir_all(dir).map_err(failed)?;
     let path = dir.join(program.file_name().unwrap_or_default());
 

@@ -37,7 +37,7 @@ pub(super) fn open(name: &str) -> std::io::Result<File> {
     if bytes.len() >= NAME_BYTES {
         return Err(std::io::Error::new(
             std::io::ErrorKind::InvalidInput,
-            format!("{name:?} is too long for an interface"),
+            format!("network interface name {name:?} is too long"),
         ));
     }
 

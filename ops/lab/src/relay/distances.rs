@@ -18,8 +18,8 @@ pub struct Distances {
 pub enum DistancesError {
     /// The number of round-trip times differs from the number of pairs of regions.
     #[error(
-        "{places} places make {wanted} pairs, and {given} round trips were given; \
-         write one each for {}",
+        "wrong number of round-trip times for {places} regions: expected {wanted}, got {given}; \
+         specify one for each of {}",
         pairs.join(", ")
     )]
     Count {
@@ -33,7 +33,7 @@ pub enum DistancesError {
         pairs: Vec<String>,
     },
     /// A region is listed twice.
-    #[error("{0:?} is named twice: every place has one name")]
+    #[error("region {0:?} is listed twice; list each region once")]
     Twice(String),
 }
 
@@ -149,13 +149,13 @@ mod tests {
             .expect_err("a pair lacks one");
         assert_eq!(
             refused.to_string(),
-            "3 places make 3 pairs, and 2 round trips were given; \
-             write one each for eu-us, eu-ap, us-ap"
+            "wrong number of round-trip times for 3 regions: expected 3, got 2; \
+             specify one for each of eu-us, eu-ap, us-ap"
         );
 
         let refused =
             Distances::between(&places(&["eu", "eu"]), &ms(&[80])).expect_err("one place");
-        assert_eq!(refused.to_string(), "\"eu\" is named twice: every place has one name");
+        assert_eq!(refused.to_string(), "region \"eu\" is listed twice; list each region once");
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub struct RelayEndpoint {
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
     /// The relay cannot listen on an address.
-    #[error("the relay cannot listen on {address}: {source}")]
+    #[error("the relay that simulates network latency cannot listen on {address}: {source}")]
     Listen {
         /// The address that could not be bound.
         address: SocketAddr,
@@ -69,10 +69,13 @@ pub enum RelayError {
         source: std::io::Error,
     },
     /// The relay's thread or Tokio runtime could not be created.
-    #[error("the relay cannot start: {0}")]
+    #[error("cannot start the relay that simulates network latency: {0}")]
     Thread(std::io::Error),
     /// Two endpoints have the same source address, so the relay could not tell them apart.
-    #[error("two sites dial from {0}: give each an address of its own")]
+    #[error(
+        "two simulated hosts connect from the same address {0}; assign a separate address to \
+             each"
+    )]
     SameSource(IpAddr),
 }
 
@@ -210,7 +213,11 @@ async fn relay_all(
                 tasks.spawn(run_until_cancelled(stop.clone(), accepting));
             }
             Err(error) => {
-                eprintln!("the relay lost its listener for {}: {error}", endpoint.relay_address)
+                eprintln!(
+                    "the relay that simulates network latency cannot accept connections on \
+                           {}: {error}",
+                    endpoint.relay_address
+                )
             }
         }
     }

@@ -222,5 +222,5 @@ async fn two_endpoints_with_the_same_source_address_are_refused() {
     let refused =
         Relay::start(vec![endpoint(1), endpoint(2)], Distances::default(), Jitter::default())
             .expect_err("ambiguous");
-    assert!(refused.to_string().contains("give each an address of its own"), "{refused}");
+    assert!(refused.to_string().contains("assign a separate address to each"), "{refused}");
 }

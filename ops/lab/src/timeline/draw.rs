@@ -64,7 +64,7 @@ pub fn time_line(series: &Series) -> Markup {
     let view_box = format!("0 0 {WIDTH} {:.0}", drawing.y);
     html! {
         svg viewBox=(view_box) role="img"
-            aria-label="the run over time; its figures stand in the tables"
+            aria-label="Timeline of the run. The tables contain the same data."
         {
             @for shape in &drawing.shapes { (shape) }
         }
@@ -181,7 +181,7 @@ impl Drawing<'_> {
         let rate = |count: u64| format!("{:.0}", count as f64 * 1e3 / series.step_ms as f64);
 
         // Label the bottom (0.0) and the top (1.0) of the vertical axis.
-        self.frame("operations", "a second", &[(0.0, "0".into()), (1.0, rate(peak))]);
+        self.frame("operations", "per second", &[(0.0, "0".into()), (1.0, rate(peak))]);
 
         let step_width = (self.x(series.step_ms) - LEFT).max(1.0);
         for (step, moment) in (0_u64..).zip(&series.moments) {
@@ -208,7 +208,7 @@ impl Drawing<'_> {
                     rect class=(class) x=(rounded(x)) y=(rounded(top))
                         width=(format!("{width:.2}")) height=(rounded(height))
                     {
-                        title { (seconds(at_ms)) ": " (rate(count)) " a second " (outcome) }
+                        title { (seconds(at_ms)) ": " (rate(count)) " per second " (outcome) }
                     }
                 });
             }
@@ -277,7 +277,7 @@ impl Drawing<'_> {
             return;
         }
 
-        self.frame("minions", "with a master", &[(0.0, "0".into()), (1.0, peak.to_string())]);
+        self.frame("minions", "connected", &[(0.0, "0".into()), (1.0, peak.to_string())]);
 
         let mut path = format!("M{LEFT} {:.1}", self.chart_y(0.0));
         for &(at_ms, count) in &series.minions {
@@ -287,7 +287,7 @@ impl Drawing<'_> {
 
         path.push_str(&format!("H{:.1}", WIDTH - RIGHT));
 
-        self.path("minions", "minions with a master that answers", &path);
+        self.path("minions", "minions connected to a responding master", &path);
         self.y += CHART + GAP;
     }
 
@@ -301,7 +301,7 @@ impl Drawing<'_> {
         let peak = peak.max(10);
 
         self.frame("lag", "entries", &[(0.0, "0".into()), (1.0, peak.to_string())]);
-        self.line("lag", "entries that the last master is behind", |moment| {
+        self.line("lag", "log entries by which the slowest master lags", |moment| {
             Some(moment.lag? as f64 / peak as f64)
         });
         self.y += CHART + GAP;

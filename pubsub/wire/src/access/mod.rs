@@ -113,8 +113,10 @@ pub enum AccessError {
     )]
     Token,
     /// The string is not a valid token name.
-    #[error("invalid token name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, \
-             '.', '_', '@' and '-'")]
+    #[error(
+        "invalid token name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, \
+             '.', '_', '@' and '-'"
+    )]
     Name(String),
     /// An operator's grant has no pattern of the named kind, so it would allow nothing.
     #[error(
@@ -123,8 +125,10 @@ pub enum AccessError {
     )]
     MissingPatterns(&'static str),
     /// The grant has patterns of the named kind, but its role does not use them.
-    #[error("a token with the role {0} cannot have patterns for {1}; remove them, or use the role \
-             operator")]
+    #[error(
+        "a token with the role {0} cannot have patterns for {1}; remove them, or use the role \
+             operator"
+    )]
     PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
     #[error(
@@ -143,8 +147,10 @@ pub enum AccessError {
     )]
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
-    #[error("the token's patterns for {0} are too complex: they need {1}; use fewer or simpler \
-             patterns")]
+    #[error(
+        "the token's patterns for {0} are too complex: they need {1}; use fewer or simpler \
+             patterns"
+    )]
     Cost(&'static str, OverBudget),
     /// A push pattern is malformed.
     #[error(
@@ -263,8 +269,10 @@ pub enum Denied {
         has: String,
     },
     /// An operator submitted a job that targets no minion.
-    #[error("{who} is not allowed to submit a job that matches no minions; target at least one \
-             accepted minion")]
+    #[error(
+        "{who} is not allowed to submit a job that matches no minions; target at least one \
+             accepted minion"
+    )]
     NoTargets {
         /// The name of the caller.
         who: String,
@@ -429,8 +437,8 @@ impl Grant {
             };
 
             if !is_allowed {
-                let minion =
-                    minion.map_or_else(|| "a minion whose id is unknown".into(), MinionId::to_string);
+                let minion = minion
+                    .map_or_else(|| "a minion whose id is unknown".into(), MinionId::to_string);
                 return Err(Denied::Target {
                     who: caller.into(),
                     minion,

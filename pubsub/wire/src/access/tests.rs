@@ -95,7 +95,11 @@ fn an_operator_needs_a_matching_function_and_a_nonempty_set_of_matching_minions(
             "ci is not allowed to run cmd.run (allowed functions: test.*, state.apply)",
         ),
         ("state.apply2", vec![Some(&web)], "is not allowed to run state.apply2"),
-        ("test.ping", vec![Some(&web), Some(&db)], "ci is not allowed to access db-1 (allowed targets: web-*"),
+        (
+            "test.ping",
+            vec![Some(&web), Some(&db)],
+            "ci is not allowed to access db-1 (allowed targets: web-*",
+        ),
         ("test.ping", vec![None], "a minion whose id is unknown"),
         ("test.ping", vec![], "matches no minions"),
     ] {

@@ -16,12 +16,16 @@ use std::ops::Range;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ArchiveError {
     /// The file does not begin with the magic string.
-    #[error("the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a \
-             file written by `saltern snapshot save`")]
+    #[error(
+        "the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a \
+             file written by `saltern snapshot save`"
+    )]
     NotAnArchive,
     /// The archive was written by a newer program, in a format that this build cannot read.
-    #[error("the backup has format version {found}, but this program only reads up to version \
-             {FORMAT}; use a newer version of Saltern")]
+    #[error(
+        "the backup has format version {found}, but this program only reads up to version \
+             {FORMAT}; use a newer version of Saltern"
+    )]
     Newer {
         /// The format version found in the archive.
         found: u32,
@@ -35,8 +39,10 @@ pub enum ArchiveError {
         reason: String,
     },
     /// The file ends before its end section is complete.
-    #[error("the backup is truncated at byte {at}, in {place}; copy it again or use another \
-             backup")]
+    #[error(
+        "the backup is truncated at byte {at}, in {place}; copy it again or use another \
+             backup"
+    )]
     Truncated {
         /// The length of the file, in bytes.
         at: u64,
@@ -44,16 +50,20 @@ pub enum ArchiveError {
         place: SectionLocation,
     },
     /// Extra bytes follow the end section.
-    #[error("the backup has unexpected data after its end at byte {at}; copy it again or use \
-             another backup")]
+    #[error(
+        "the backup has unexpected data after its end at byte {at}; copy it again or use \
+             another backup"
+    )]
     TrailingBytes {
         /// The offset in bytes at which the file should end.
         at: u64,
     },
     /// The checksums are correct, but the archive's signature does not prove that a master of the
     /// cluster wrote it.
-    #[error("the backup's signature is invalid: {0}; the file may have been tampered with, so use \
-             another backup")]
+    #[error(
+        "the backup's signature is invalid: {0}; the file may have been tampered with, so use \
+             another backup"
+    )]
     Seal(String),
 }
 

@@ -52,8 +52,10 @@ const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     /// The key has already encrypted [`FRAMES_PER_KEY_MAX`] frames and must be replaced.
-    #[error("broadcast key {epoch} has reached its limit of {FRAMES_PER_KEY_MAX} messages and \
-             must be replaced")]
+    #[error(
+        "broadcast key {epoch} has reached its limit of {FRAMES_PER_KEY_MAX} messages and \
+             must be replaced"
+    )]
     Exhausted {
         /// The key's epoch.
         epoch: u32,
@@ -211,8 +213,10 @@ impl fmt::Debug for FrameSealer {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The frame is too short to hold a header, a tag and a signature.
-    #[error("the broadcast message is truncated: its length in bytes is {len}, but must be at \
-             least 105")]
+    #[error(
+        "the broadcast message is truncated: its length in bytes is {len}, but must be at \
+             least 105"
+    )]
     TooShort {
         /// The length of the frame, in bytes.
         len: usize,
@@ -235,8 +239,10 @@ pub enum OpenError {
         found: u8,
     },
     /// The frame names a different master than the one that the minion subscribed to.
-    #[error("the broadcast message is from master {found}, but this minion subscribed to master \
-             {expected}")]
+    #[error(
+        "the broadcast message is from master {found}, but this minion subscribed to master \
+             {expected}"
+    )]
     WrongMaster {
         /// The master named in the frame's header.
         found: MasterId,
@@ -251,8 +257,10 @@ pub enum OpenError {
     },
     /// The master signed the frame, but the minion does not have its key. The key has either not
     /// arrived yet (`epoch > newest`) or has expired.
-    #[error("the broadcast message is encrypted with key {epoch}, which this minion does not have \
-             (its newest is key {newest})")]
+    #[error(
+        "the broadcast message is encrypted with key {epoch}, which this minion does not have \
+             (its newest is key {newest})"
+    )]
     UnknownEpoch {
         /// The frame's epoch.
         epoch: u32,
@@ -260,8 +268,10 @@ pub enum OpenError {
         newest: u32,
     },
     /// The frame was already received, or is older than a frame that was.
-    #[error("broadcast message {counter} is a duplicate or out of order; expected message \
-             {expected}")]
+    #[error(
+        "broadcast message {counter} is a duplicate or out of order; expected message \
+             {expected}"
+    )]
     Replayed {
         /// The frame's counter.
         counter: u64,

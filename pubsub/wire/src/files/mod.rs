@@ -48,8 +48,10 @@ pub enum FormatError {
     #[error("a {0} is malformed; run `git fsck` in the repository that it came from")]
     Malformed(&'static str),
     /// The content was crafted for a SHA-1 collision.
-    #[error("a file's content matches a known SHA-1 collision attack; remove the file from the \
-             tree")]
+    #[error(
+        "a file's content matches a known SHA-1 collision attack; remove the file from the \
+             tree"
+    )]
     Collision,
 }
 

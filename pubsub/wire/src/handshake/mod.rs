@@ -77,8 +77,10 @@ pub enum HandshakeError {
     #[error("the master's certificate was not issued by the cluster CA: {0}")]
     NotCertified(SignatureError),
     /// The master has the right CA, but belongs to another cluster.
-    #[error("the master belongs to cluster {found}, but this minion belongs to cluster \
-             {expected}; check `master` in the minion's configuration")]
+    #[error(
+        "the master belongs to cluster {found}, but this minion belongs to cluster \
+             {expected}; check `master` in the minion's configuration"
+    )]
     WrongCluster {
         /// The minion's cluster.
         expected: ClusterId,
@@ -106,8 +108,10 @@ pub enum HandshakeError {
         claimed: Fingerprint,
     },
     /// A message was modified in transit, or is not a handshake message.
-    #[error("cannot decrypt handshake message {step}: it was altered in transit, or the peer is \
-             not a Saltern program")]
+    #[error(
+        "cannot decrypt handshake message {step}: it was altered in transit, or the peer is \
+             not a Saltern program"
+    )]
     Tampered {
         /// The number of the handshake message, from 1 to 3.
         step: u8,

@@ -28,10 +28,10 @@ pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetEr
     let node = parser.parse_or()?;
     match parser.peek() {
         None => Ok(node),
-        Some(word) => {
-            Err(word.unexpected("'and', 'or' or the end of the target; use ? to match a space \
-                                 inside a value"))
-        }
+        Some(word) => Err(word.unexpected(
+            "'and', 'or' or the end of the target; use ? to match a space \
+                                 inside a value",
+        )),
     }
 }
 

@@ -147,8 +147,10 @@ pub enum TargetError {
         position: usize,
     },
     /// The regular expression does not compile.
-    #[error("invalid regular expression {expression:?} at position {position} of the target: \
-             {cause}")]
+    #[error(
+        "invalid regular expression {expression:?} at position {position} of the target: \
+             {cause}"
+    )]
     Regex {
         /// The text of the regular expression.
         expression: String,

@@ -189,7 +189,10 @@ fn limits_on_depth_and_length_are_enforced() {
     );
 
     let deep = error_message(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
-    assert!(deep.contains("position 65 of the target exceeds the nesting limit") && deep.contains("32"), "{deep}");
+    assert!(
+        deep.contains("position 65 of the target exceeds the nesting limit") && deep.contains("32"),
+        "{deep}"
+    );
 
     // The length of the whole target is limited.
     let names =

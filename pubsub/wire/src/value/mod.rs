@@ -18,8 +18,10 @@ pub const MASK: &str = "(secret)";
 
 /// The error for a value whose lists and mappings nest too deeply. It holds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a value exceeds the limit of {0} levels of nested lists and mappings; flatten it, or \
-         pass it as a string")]
+#[error(
+    "a value exceeds the limit of {0} levels of nested lists and mappings; flatten it, or \
+         pass it as a string"
+)]
 pub struct TooDeep(usize);
 
 /// Checks the nesting depth of arguments, grains or mine values.

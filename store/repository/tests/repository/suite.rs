@@ -185,9 +185,12 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
     assert_refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
 
     // These names are not allowed in a tree.
-    for (name, expected) in
-        [("..", "points outside"), ("a/b", "points outside"), (".GIT", "reserved"), ("a\nb", "line break")]
-    {
+    for (name, expected) in [
+        ("..", "points outside"),
+        ("a/b", "points outside"),
+        (".GIT", "reserved"),
+        ("a\nb", "line break"),
+    ] {
         assert_refused(check(nested(&[name.into()], 1)), expected);
     }
 

@@ -92,7 +92,8 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
         // A busy machine may let a handshake time out, which is rightly logged.
-        let is_timeout = |line: &str| line.contains("timed_out") || line.contains("waiting for a response from");
+        let is_timeout =
+            |line: &str| line.contains("timed_out") || line.contains("waiting for a response from");
         let noise: Vec<&str> =
             log.lines().filter(|line| line.contains(PROXY) && !is_timeout(line)).collect();
         ensure!(noise.is_empty(), "{} logs the proxy: {noise:#?}", master.name);

@@ -51,8 +51,10 @@ pub enum ThresholdError {
     #[error("the masters cannot jointly sign with the cluster's CA key: {0}")]
     Protocol(String),
     /// The partial signature of this master does not match its share.
-    #[error("master {0} sent an invalid partial signature; if this repeats, remove that master \
-             with `saltern cluster remove`")]
+    #[error(
+        "master {0} sent an invalid partial signature; if this repeats, remove that master \
+             with `saltern cluster remove`"
+    )]
     WrongPart(MasterId),
 }
 
@@ -316,7 +318,8 @@ impl Holders {
     /// there are too few shares or they do not belong to `key`.
     pub fn check_shares_of(&self, key: &PublicKey) -> Result<(), ThresholdError> {
         let threshold = usize::from(self.threshold);
-        let mismatch = || ThresholdError::Protocol("their key shares do not belong to the same key".into());
+        let mismatch =
+            || ThresholdError::Protocol("their key shares do not belong to the same key".into());
         if threshold == 0 || self.shares.len() < threshold {
             return Err(mismatch());
         }
