@@ -22,8 +22,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) struct CallArgs {
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Use this host's file_roots and pillar_roots instead of the masters. Implied by --file-root
-    /// and --pillar-root
+    /// Read states and pillar from this host's file_roots and pillar_roots instead of from the
+    /// masters. Implied by --file-root and --pillar-root
     #[arg(long)]
     local: bool,
     /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
@@ -35,10 +35,10 @@ pub(super) struct CallArgs {
     /// If the function fails, exit with its own retcode instead of 1
     #[arg(long)]
     retcode_passthrough: bool,
-    /// The output format.
-    #[arg(short, long, value_enum, default_value_t = Output::Nested)]
+    /// The output format
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Output::Nested)]
     output: Output,
-    /// The function to run, as module.function, e.g. grains.items
+    /// The function to run, as module.function (for example, grains.items)
     function: String,
     /// The function's arguments. NAME=VALUE passes a keyword argument
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -146,5 +146,8 @@ async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome
         _ = interrupt.recv() => 130,
         _ = term.recv() => 143,
     };
-    Err(MinionCliError { message: "the call was stopped by a signal".into(), code })
+    Err(MinionCliError {
+        message: "the call was interrupted by a signal before it finished".into(),
+        code,
+    })
 }
