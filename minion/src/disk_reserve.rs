@@ -90,12 +90,12 @@ impl Reserve {
         let refuses_jobs =
             !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
         let consequence = if refuses_jobs {
-            "it refuses jobs that change something"
+            "jobs that change the host are refused until you free up space or fix the directory"
         } else {
-            "jobs with short results run on its reserve"
+            "jobs with small results still run on reserved space, but free up space soon"
         };
         let text = format!(
-            "its data directory {} cannot be written ({error}): {consequence}",
+            "cannot write to the minion's data directory {}: {error}; {consequence}",
             dir.root().display()
         );
         Some(DataDirProblem { text, refuses_jobs })

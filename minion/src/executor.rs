@@ -196,7 +196,9 @@ impl InProcess {
                 outcome = run => outcome,
             };
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
-                tracing::error!(%jid, %error, "the outcome of a job could not be written");
+                tracing::error!(%jid, %error, "cannot save a job's result; check that the data \
+                                 directory is \
+                                 writable and has free space");
             }
 
             jobs.lock().remove(&jid);
@@ -243,7 +245,7 @@ impl Executor for InProcess {
 /// about the job's child processes, or empty if it had none.
 pub fn killed_outcome(function: &str, processes: &str) -> Outcome {
     let text =
-        format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();
+        format!("{function} was killed by saltutil.kill_job. {processes}").trim_end().to_owned();
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,

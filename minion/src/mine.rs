@@ -50,7 +50,10 @@ const FILE: &str = "mine";
 #[derive(Debug, thiserror::Error)]
 pub enum MineError {
     /// The value exceeds the size limit.
-    #[error("the mine value of {function} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}")]
+    #[error(
+        "the mine value of {function} ({len} bytes) exceeds the limit of \
+             {MINE_VALUE_BYTES_MAX} bytes; make the function return less data"
+    )]
     TooLarge {
         /// The function that produced the value.
         function: String,
@@ -58,13 +61,16 @@ pub enum MineError {
         len: usize,
     },
     /// Too many mine values are already waiting to be committed.
-    #[error("{PENDING_MAX} mine values wait to be committed already")]
+    #[error(
+        "{PENDING_MAX} mine values are already waiting to be stored by the masters; check \
+             that the minion is connected and that the cluster has a quorum"
+    )]
     Full,
     /// The file with the report counter could not be written.
     #[error(transparent)]
     Directory(#[from] DataDirError),
     /// The master rejected the report permanently, for the given reason.
-    #[error("the master refused the mine report: {0}")]
+    #[error("the master rejected the mine update: {0}")]
     Refused(String),
 }
 
@@ -151,7 +157,11 @@ impl MineValues {
             (Ok(_), None) => {}
             // The caller may have stopped waiting.
             (Err(error), Some(waiter)) => drop(waiter.send(Err(error))),
-            (Err(error), None) => tracing::error!(%error, "mine values were not reported"),
+            (Err(error), None) => {
+                tracing::error!(%error, "cannot send mine values to the masters; the mine keeps \
+                                 the \
+                                 previous values")
+            }
         }
     }
 
@@ -258,7 +268,9 @@ impl MineValues {
         }
 
         if let Err(error) = self.store(file) {
-            tracing::warn!(%error, "the names of deleted mine values are kept for now");
+            tracing::warn!(%error, "cannot update the minion's record of deleted mine values; \
+                                 check \
+                                 that the data directory is writable");
         }
 
         // A committed report also satisfies callers that wait for an older value of its function.

@@ -67,9 +67,9 @@ pub fn write(
 /// limit.
 fn oversized(outcome: &Outcome, len: usize) -> Outcome {
     let text = format!(
-        "the function ended with retcode {} and returned {len} bytes; \
-         a return may have {RETURN_BYTES_MAX}. \
-         Write large results to a file and return its name.",
+        "the function finished with retcode {}, but its result of {len} bytes exceeds the limit \
+         of {RETURN_BYTES_MAX} bytes and was discarded; write large results to a file and return \
+         its name",
         outcome.retcode
     );
 
@@ -152,7 +152,8 @@ impl Outbox {
         tracing::error!(
             jid = %jid,
             path = %path.display(),
-            "an outcome on disk is damaged and was set aside"
+            "a saved job result is corrupt; it is kept as an .aside file and the job is reported \
+             as interrupted, check the disk"
         );
         self.set_aside(jid)?;
 
@@ -161,7 +162,9 @@ impl Outbox {
             success: false,
             retcode: 1,
             value: Value::String(
-                "the job ended, but its result on the minion's disk is damaged".into(),
+                "the job finished, but its saved result on the minion is corrupt; check the \
+                 minion's disk, and check what the job did before you run it again"
+                    .into(),
             ),
             duration_ms: 0,
         };

@@ -113,13 +113,19 @@ impl Executor for SupervisedExecutor {
             if let Some(mut stdin) = stdin
                 && let Err(error) = stdin.write_all(&encode(&spec)).await
             {
-                tracing::error!(%jid, %error, "the supervisor did not take its work");
+                tracing::error!(%jid, %error, "cannot pass a job to the process that should run \
+                                 it; check the \
+                                 job's result with `saltern job show`");
             }
 
             match child.wait().await {
-                Ok(status) if status.success() => tracing::debug!(%jid, "the supervisor is done"),
-                Ok(status) => tracing::warn!(%jid, %status, "the supervisor died"),
-                Err(error) => tracing::error!(%jid, %error, "the supervisor cannot be waited for"),
+                Ok(status) if status.success() => tracing::debug!(%jid, "job process exited"),
+                Ok(status) => tracing::warn!(%jid, %status, "job process exited abnormally; check \
+                                 the job's result with \
+                                 `saltern job show`"),
+                Err(error) => tracing::error!(%jid, %error, "cannot get the exit status of a job \
+                                 process; check the job's \
+                                 result with `saltern job show`"),
             }
 
             // If the agent has exited, the next agent finds the outcome in the outbox.
@@ -193,7 +199,7 @@ fn try_lock(dir: &MinionDataDir, jid: JobId) -> io::Result<Option<File>> {
 #[derive(Debug, thiserror::Error)]
 pub enum SuperviseError {
     /// A file in the data directory could not be accessed.
-    #[error("{}: {source}", path.display())]
+    #[error("cannot access {}: {source}", path.display())]
     Disk {
         /// The path of the file.
         path: PathBuf,
@@ -201,10 +207,13 @@ pub enum SuperviseError {
         source: io::Error,
     },
     /// Standard input did not contain a valid job.
-    #[error("no work on standard input: {0}; supervisors are started by the minion, not by hand")]
+    #[error(
+        "no valid job on standard input: {0}; `saltern-minion supervise` is for internal use \
+             and should not be run by hand"
+    )]
     InvalidInput(String),
     /// Another process is running this job or has already run it.
-    #[error("job {0} was started before")]
+    #[error("job {0} was already started on this minion and is not run again")]
     AlreadyStarted(JobId),
     /// The job's outcome could not be written to the outbox.
     #[error(transparent)]
@@ -247,7 +256,11 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
 
     // Write the start marker. Without it, the job could run twice, so fail the job instead.
     if let Err(error) = dir.disk().replace(&path, &encode(&spec)) {
-        let text = format!("the job was not started, because its mark cannot be written: {error}");
+        let text = format!(
+            "the job was not started, because its start cannot be recorded in the \
+                            minion's data directory: {error}; check the directory's free space \
+                            and permissions"
+        );
         let duration_ms = 0;
         let outcome =
             modules::outcome(&spec.function, Err(FunctionError::Failed(text)), duration_ms);
@@ -307,7 +320,7 @@ async fn write_outcome_with_retries(
         // Ignore errors, because the agent that reads our standard error may have exited.
         let _ = writeln!(
             io::stderr(),
-            "saltern-minion: the outcome of job {jid} cannot be written, again in {} ms: {error}",
+            "saltern-minion: cannot save the result of job {jid} (retrying in {} ms): {error}",
             pause.as_millis()
         );
         tokio::time::sleep(pause).await;
@@ -325,7 +338,7 @@ fn read_job_spec() -> Result<JobSpec, SuperviseError> {
         .map_err(|error| SuperviseError::InvalidInput(error.to_string()))?;
     if bytes.len() > JOB_SPEC_BYTES_MAX {
         return Err(SuperviseError::InvalidInput(format!(
-            "it is longer than {JOB_SPEC_BYTES_MAX} bytes"
+            "the input exceeds the limit of {JOB_SPEC_BYTES_MAX} bytes"
         )));
     }
     decode(&bytes).map_err(|error| SuperviseError::InvalidInput(error.to_string()))

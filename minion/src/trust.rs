@@ -20,7 +20,10 @@ use saltern_wire::{ClusterId, MasterId};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MasterListError {
     /// The list comes from a CA other than the one pinned in the minion's configuration.
-    #[error("it is signed by CA {found}, pinned is {pinned}")]
+    #[error(
+        "the list is signed by CA {found}, but ca_fingerprint is {pinned}; check `master` and \
+             `ca_fingerprint` in the minion's configuration"
+    )]
     Ca {
         /// The fingerprint of the CA that came with the list.
         found: Fingerprint,
@@ -31,7 +34,10 @@ pub enum MasterListError {
     #[error(transparent)]
     Signature(#[from] SignatureError),
     /// The list belongs to another cluster.
-    #[error("it is of cluster {found}, this minion belongs to {expected}")]
+    #[error(
+        "the list is for cluster {found}, but this minion belongs to cluster {expected}; \
+             check `master` in the minion's configuration"
+    )]
     Cluster {
         /// The cluster that the list belongs to.
         found: ClusterId,
@@ -44,23 +50,29 @@ pub enum MasterListError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JobRefusal {
     /// The minion has no master list yet, so it trusts no master.
-    #[error("the master list is not known yet")]
+    #[error(
+        "the job's signature cannot be verified, because this minion has not received the \
+             master list yet"
+    )]
     NoMasterList,
     /// The signed bytes cannot be decoded as a job.
-    #[error("it does not parse: {0}")]
+    #[error("the job is malformed: {0}")]
     Malformed(String),
     /// The master named as the job's signer is not in the master list.
-    #[error("it names master {0} as its signer, which is not in the master list")]
+    #[error("the job is signed by master {0}, which is not in the master list")]
     UnknownSigner(MasterId),
     /// The signature does not match the key of the master named as the job's signer.
-    #[error("its signature is not that of master {0}")]
+    #[error("the job's signature does not match the key of master {0}; it is corrupt or forged")]
     Forged(MasterId),
     /// The job belongs to another cluster.
-    #[error("it is of cluster {0}")]
+    #[error("the job belongs to a different cluster, {0}")]
     Cluster(ClusterId),
     /// The job was signed before the cluster was restored or recovered, and jobs from that earlier
     /// generation are no longer obeyed.
-    #[error("it is of generation {found}, the lowest obeyed is {lowest}")]
+    #[error(
+        "the job was signed before the cluster was restored or recovered (it has generation \
+             {found}, the minimum is {lowest}); submit it again"
+    )]
     Generation {
         /// The cluster generation in which the job was signed.
         found: u64,

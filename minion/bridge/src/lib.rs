@@ -179,8 +179,8 @@ impl Bridge {
         let start_error = |reason: String| {
             let python = self.settings.python().display();
             format!(
-                "the bridge cannot start with {python}: {reason}; \
-                 set salt_python to a Python that has Salt 3006 or newer"
+                "cannot start the Salt bridge with {python}: {reason}; set salt_python to a \
+                 Python that has Salt 3006 or newer"
             )
         };
 

@@ -134,18 +134,32 @@ impl PythonProcess {
             self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
 
         Err(match reason {
-            AbortReason::Exited => format!("Python ended without an answer ({status})"),
+            AbortReason::Exited => format!(
+                "the Salt bridge's Python process exited without responding \
+                                 ({status}); check whether the Salt module crashed or ran out of \
+                                 memory"
+            ),
             AbortReason::TimedOut => format!(
-                "Python was ended after {} s: see salt_bridge_timeout_seconds",
+                "the Salt bridge's Python process timed out after {} s and was killed; raise \
+                 salt_bridge_timeout_seconds if it needs longer",
                 timeout.as_secs()
             ),
             AbortReason::OutOfMemory => format!(
-                "Python was ended above {} MiB: see salt_bridge_memory_mib",
+                "the Salt bridge's Python process exceeded the memory limit of {} MiB and was \
+                 killed; raise salt_bridge_memory_mib if it needs more",
                 self.memory_mib
             ),
-            AbortReason::Stopped => "Python was ended because the run was stopped".into(),
+            AbortReason::Stopped => {
+                "the Salt bridge's Python process was killed because the run was \
+                                 stopped"
+                    .into()
+            }
             AbortReason::Malformed => {
-                format!("Python's answer is malformed or above {} MiB", LINE_BYTES_MAX >> 20)
+                format!(
+                    "the response of the Salt bridge's Python process is malformed or exceeds \
+                         the limit of {} MiB; check what the Salt module returns",
+                    LINE_BYTES_MAX >> 20
+                )
             }
         })
     }

@@ -66,7 +66,7 @@ class Wire:
 
     def write(self, message):
         if os.getpid() != self.pid:
-            raise RuntimeError("a process that a module forked cannot reach the minion")
+            raise RuntimeError("cannot call the minion from a process that a Salt module forked; make the call in the module's own process")
         line = memoryview(encode(message) + b"\n")
         while line:
             line = line[os.write(self.socket, line):]
@@ -451,7 +451,7 @@ class Salt:
                 with open(found, encoding="utf-8") as file:
                     self.do_render(environment, low["__sls__"], path, file.read(), None)
         if low.get("func") not in self.callables:
-            raise Unavailable("func has to be a function, which only an SLS in Python can give")
+            raise Unavailable("argument func must be a Python function, which only an SLS written in Python can pass")
         return self.callables[low["func"]]
 
     def _set_test(self, test):
@@ -479,7 +479,7 @@ class Salt:
             for step in template.OLD_STYLE_RENDERERS.get(pipe, pipe).split("|"):
                 # Salt would treat an SLS with an unknown renderer as empty.
                 if (name := step.split()[0]) not in self.state.rend:
-                    raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine")
+                    raise Unavailable(f"Salt {self.salt.version.__version__} has no renderer '{name}' on this machine; check the name, or install the renderer")
         with create(os.path.join(HOME, "sls", os.path.normpath("/" + (path or "text")).lstrip("/"))) as file:
             file.write(source.encode())
         render = functools.partial(template.compile_template, file.name, self.state.rend, opts["renderer"], opts["renderer_blacklist"],
@@ -571,7 +571,7 @@ class Salt:
 
     def _module(self, loader, kind, name):
         if name not in loader:
-            raise Unavailable(f"Salt has no {kind} module '{name}' that loads here: install it, or put it into extension_modules")
+            raise Unavailable(f"Salt cannot load the {kind} module '{name}'; install it and its dependencies, or put it into extension_modules")
         return loader[name]
 
     def _found(self, loader, fun):

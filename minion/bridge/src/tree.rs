@@ -45,7 +45,10 @@ pub trait Peer {
     ///
     /// Fails if the function fails or is not available. The default implementation always fails.
     fn call(&self, call: &Invocation) -> Result<Value, String> {
-        Err(format!("{} needs a running minion", call.function))
+        Err(format!(
+            "cannot call {} here: the function is available only on a running minion",
+            call.function
+        ))
     }
 
     /// Returns whether the request is for the minion on this machine, in which case Salt may add

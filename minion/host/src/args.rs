@@ -51,7 +51,7 @@ impl Args {
                 None => {
                     let max_count = parameters.len();
                     return Err(ArgumentError(format!(
-                        "it takes at most {max_count} positional arguments, {} were given",
+                        "too many positional arguments: expected at most {max_count}, got {}",
                         positional.len()
                     )));
                 }
@@ -61,17 +61,20 @@ impl Args {
         // Bind the keyword arguments. Undeclared names go to `**kwargs`, if the function has it.
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
             let Some(parameter) = catalog::by_name(parameters, key) else {
-                return Err(ArgumentError(format!("it has no parameter {key:?}")));
+                return Err(ArgumentError(format!("unknown argument {key:?}")));
             };
             let target = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
             if target.insert(key.clone(), value.clone()).is_some() {
-                return Err(ArgumentError(format!("{key} was given twice")));
+                return Err(ArgumentError(format!(
+                    "argument {key} was passed twice; pass it either by position or \
+                                 by name"
+                )));
             }
         }
 
         for Parameter { name, form, .. } in parameters {
             if *form == ParameterKind::Required && !args.named.contains_key(*name) {
-                return Err(ArgumentError(format!("{name} is missing")));
+                return Err(ArgumentError(format!("missing required argument {name}")));
             }
         }
 
@@ -93,7 +96,7 @@ impl Args {
             Some(Value::String(text)) => Ok(Some(text.clone())),
             Some(value @ (Value::Number(_) | Value::Bool(_))) => Ok(Some(value.to_string())),
             Some(other @ (Value::Null | Value::Array(_) | Value::Object(_))) => {
-                Err(ArgumentError(format!("{name} has to be a text, not {other}")))
+                Err(ArgumentError(format!("argument {name} must be a string, not {other}")))
             }
         }
     }
@@ -102,7 +105,7 @@ impl Args {
     ///
     /// Fails if the argument is absent, a list or a mapping.
     pub fn required_text(&self, name: &str) -> Result<String, ArgumentError> {
-        self.text(name)?.ok_or_else(|| ArgumentError(format!("{name} is missing")))
+        self.text(name)?.ok_or_else(|| ArgumentError(format!("missing required argument {name}")))
     }
 
     /// Returns the argument `name` as a boolean, or `default` if it is absent. Also accepts 0, 1,
@@ -117,7 +120,7 @@ impl Args {
             Some(Value::String(text)) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(Value::String(text)) if text.eq_ignore_ascii_case("false") => Ok(false),
             Some(other) => {
-                Err(ArgumentError(format!("{name} has to be true or false, not {other}")))
+                Err(ArgumentError(format!("argument {name} must be true or false, not {other}")))
             }
         }
     }
@@ -135,7 +138,10 @@ impl Args {
     /// Fails if the argument is not an integer in the range of `T`.
     pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
         let invalid = |text: &str| {
-            ArgumentError(format!("{name} has to be a whole number in its range, not {text}"))
+            ArgumentError(format!(
+                "argument {name} must be an integer in the supported range, not \
+                                 {text}"
+            ))
         };
         self.text(name)?.map(|text| text.trim().parse().map_err(|_| invalid(&text))).transpose()
     }
@@ -149,7 +155,8 @@ impl Args {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
             Value::Null | Value::Array(_) | Value::Object(_) => Err(ArgumentError(format!(
-                "{name} has to be a list of texts, and {value} is none: put it in quotes"
+                "argument {name} must be a list of strings, but contains {value}; put that item \
+                 in quotes"
             ))),
         };
         self.list(name).iter().map(text).collect()
@@ -205,7 +212,7 @@ impl Args {
     /// Fails if a quote is not closed, or if an item is not a string, number or boolean.
     pub fn shell_words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         shlex::split(&self.texts(name)?.join(" "))
-            .ok_or_else(|| ArgumentError(format!("{name} has a quote that is not closed")))
+            .ok_or_else(|| ArgumentError(format!("argument {name} contains an unclosed quote")))
     }
 
     /// Returns the entry of `choices` that equals the argument `name`, ignoring case. Returns
@@ -222,7 +229,7 @@ impl Args {
             choices.iter().copied().find(|matching| matching.eq_ignore_ascii_case(&given));
         matching.map(Some).ok_or_else(|| {
             ArgumentError(format!(
-                "{name} {given:?} is not supported: use {}",
+                "unsupported value {given:?} for argument {name}; use {}",
                 choices.join(" or ")
             ))
         })
@@ -238,9 +245,10 @@ impl Args {
     ) -> Result<Option<&'static str>, ArgumentError> {
         let mut given = names.iter().copied().filter(|name| self.non_empty(name).is_some());
         match (given.next(), given.next()) {
-            (Some(one), Some(other)) => {
-                Err(ArgumentError(format!("{one} and {other} exclude each other: leave one out")))
-            }
+            (Some(one), Some(other)) => Err(ArgumentError(format!(
+                "arguments {one} and {other} cannot be used together; remove one \
+                                 of them"
+            ))),
             (one, _) => Ok(one),
         }
     }
@@ -249,9 +257,9 @@ impl Args {
     ///
     /// Fails if the call passed `name`. The error includes `remedy` as advice.
     pub fn reject_keyword(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
-        self.keywords
-            .get(name)
-            .map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
+        self.keywords.get(name).map_or(Ok(()), |_| {
+            Err(ArgumentError(format!("argument {name} is not allowed here; {remedy}")))
+        })
     }
 
     /// Sets the argument `name` to `value`. Useful for a function that delegates to another
@@ -286,7 +294,7 @@ impl Args {
     /// Fails unless the argument is a number between 0 and ten years.
     pub fn seconds(&self, name: &str) -> Result<Option<std::time::Duration>, ArgumentError> {
         let invalid = |value: &Value| {
-            ArgumentError(format!("{name} has to be a number of seconds, not {value}"))
+            ArgumentError(format!("argument {name} must be a number of seconds, not {value}"))
         };
         let Some(value) = self.get(name) else { return Ok(None) };
         let seconds = match value {
@@ -307,7 +315,9 @@ impl Args {
     /// mapping.
     pub fn texts_by_name(&self, name: &str) -> Result<Vec<(String, String)>, ArgumentError> {
         let invalid = |value: &Value| {
-            ArgumentError(format!("{name} has to be a mapping of names to texts, not {value}"))
+            ArgumentError(format!(
+                "argument {name} must be a mapping of names to strings, not {value}"
+            ))
         };
 
         let Some(value) = self.get(name) else { return Ok(Vec::new()) };
@@ -350,7 +360,7 @@ impl Args {
             Value::String(text) => Ok(text.clone()),
             Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
             Value::Null | Value::Array(_) | Value::Object(_) => {
-                Err(ArgumentError(format!("{value} has to be a text")))
+                Err(ArgumentError(format!("argument {value} must be a string")))
             }
         };
         self.rest.iter().map(text).collect()
@@ -384,7 +394,8 @@ pub fn check_options(
     let Some(option) = options.iter().find(|option| !is_allowed(option)) else { return Ok(()) };
     let names: String = names.iter().flat_map(|name| [" --", name]).collect();
     Err(ArgumentError(format!(
-        "the option {option:?} is not among -{letters}{names}: use cmd.run for others"
+        "unsupported option {option:?} (supported: -{letters}{names}); use cmd.run for other \
+         options"
     )))
 }
 
@@ -422,10 +433,10 @@ mod tests {
     #[test]
     fn errors_describe_the_invalid_argument() {
         for (positional, keywords, expected) in [
-            (json!([]), json!({}), "cmd is missing"),
+            (json!([]), json!({}), "missing required argument cmd"),
             (json!(["a", "b", 1, 2]), json!({}), "at most 3"),
-            (json!(["a"]), json!({"cmd": "b"}), "cmd was given twice"),
-            (json!(["a"]), json!({"cdw": "b"}), "it has no parameter \"cdw\""),
+            (json!(["a"]), json!({"cmd": "b"}), "cmd was passed twice"),
+            (json!(["a"]), json!({"cdw": "b"}), "unknown argument \"cdw\""),
         ] {
             let error = bind_json(positional, keywords).expect_err(expected);
             assert!(error.contains(expected), "{error}");
@@ -435,6 +446,6 @@ mod tests {
         assert!(args.text("cmd").is_err() && args.seconds("timeout").is_err());
         let error =
             args.flag("timeout", false).expect_err("the string is not a boolean").to_string();
-        assert!(error.contains("has to be true or false, not \"soon\""), "{error}");
+        assert!(error.contains("must be true or false, not \"soon\""), "{error}");
     }
 }

@@ -37,7 +37,8 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// A file system operation failed.
-    #[error("{source}; the data directory {} has to be writable for the user that runs the minion", path.display())]
+    #[error("{source}; make sure that the minion's user can write to the data directory \
+             {}", path.display())]
     Disk {
         /// The affected file or directory.
         path: PathBuf,
@@ -45,7 +46,8 @@ pub enum DataDirError {
         source: std::io::Error,
     },
     /// A file has invalid content.
-    #[error("{}: {cause}; restore the file or move the directory away and have the minion accepted anew", path.display())]
+    #[error("{} is corrupt: {cause}; restore the file, or move the minion's data directory aside \
+             and accept its new key", path.display())]
     Damaged {
         /// The damaged file.
         path: PathBuf,
@@ -53,7 +55,8 @@ pub enum DataDirError {
         cause: String,
     },
     /// Another process has locked the directory.
-    #[error("{}: another minion (pid {pid}) works on this directory; give this one its own data_dir", path.display())]
+    #[error("data directory {} is in use by another minion (pid {pid}); stop that minion, or set \
+             a different data_dir for this one", path.display())]
     Locked {
         /// The data directory.
         path: PathBuf,
@@ -204,7 +207,7 @@ impl MinionDataDir {
             let seed: [u8; 32] =
                 bytes.as_slice().try_into().map_err(|_| DataDirError::Damaged {
                     path: path.clone(),
-                    cause: format!("the key has {} bytes instead of 32", bytes.len()),
+                    cause: format!("the key is not 32 bytes long (length: {})", bytes.len()),
                 })?;
             return Ok(Identity::from_seed(seed));
         }
@@ -296,9 +299,7 @@ impl MinionDataDir {
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
         match serde_json::from_slice(&bytes) {
             Ok(Value::Object(map)) => Ok(map),
-            Ok(_) => {
-                Err(DataDirError::Damaged { path, cause: "it holds JSON that is no object".into() })
-            }
+            Ok(_) => Err(DataDirError::Damaged { path, cause: "expected a JSON object".into() }),
             Err(error) => Err(DataDirError::Damaged { path, cause: error.to_string() }),
         }
     }

@@ -55,7 +55,8 @@ pub fn kill_in_own_session(mark: &str) -> String {
         Ok(processes) => processes,
         Err(error) => {
             return format!(
-                "Its process group was ended; other processes of it cannot be listed: {error}."
+                "Its process group was killed, but other processes may still be running and \
+                 cannot be listed: {error}."
             );
         }
     };
@@ -85,11 +86,12 @@ pub fn kill_in_own_session(mark: &str) -> String {
     }
 
     if survivors.is_empty() {
-        return "Its processes were ended; none was found to run on.".into();
+        return "Its processes were killed, and none is still running.".into();
     }
 
     format!(
-        "Its processes were ended, except these, which had detached and run on: {}.",
+        "Its processes were killed, except for these, which had detached and are still running: \
+         {}.",
         survivors.join(", ")
     )
 }

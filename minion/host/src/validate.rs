@@ -16,8 +16,8 @@ pub fn checked_word(what: &str, text: &str, extra_chars: &str) -> Result<String,
         || !text.chars().all(|c| c.is_alphanumeric() || extra_chars.contains(c))
     {
         return Err(ArgumentError(format!(
-            "{text:?} is not valid as {what}: use letters, digits and `{extra_chars}`, \
-             and no hyphen in front"
+            "{text:?} is not valid as {what}; use only letters, digits and `{extra_chars}`, and \
+             do not begin with a hyphen"
         )));
     }
     Ok(text.to_owned())
@@ -28,7 +28,10 @@ pub fn checked_word(what: &str, text: &str, extra_chars: &str) -> Result<String,
 /// Fails if `text` contains a line break or NUL. The error omits the text, which may be a password.
 pub fn checked_line(what: &str, text: &str) -> Result<String, ArgumentError> {
     if text.contains(['\n', '\r', '\0']) {
-        return Err(ArgumentError(format!("{what} has to be a single line")));
+        return Err(ArgumentError(format!(
+            "{what} must be a single line; remove its line breaks and NUL \
+                                 characters"
+        )));
     }
     Ok(text.to_owned())
 }

@@ -4,7 +4,7 @@
 use std::fmt;
 
 /// The text that follows the name of a feature that only stock Salt has.
-pub const USE_BRIDGE: &str = "is not built in; with `salt_bridge: true` stock Salt runs it";
+pub const USE_BRIDGE: &str = "is not built in; set `salt_bridge: true` to run it with stock Salt";
 
 /// A location in an SLS tree: a file and a line in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -113,7 +113,7 @@ impl Matcher<'_> {
             )?,
             "ipcidr" => {
                 let network = parse_network(target)
-                    .ok_or_else(|| format!("'{target}' is no address and no network"))?;
+                    .ok_or_else(|| format!("'{target}' is not a valid IP address or network"))?;
                 let address_lists =
                     ["ipv4", "ipv6"].into_iter().filter_map(|grain| get(self.grains, grain));
                 let mut addresses = address_lists
@@ -140,7 +140,12 @@ impl Matcher<'_> {
                 }
                 matched
             }
-            _ => return Err(format!("the matcher '{kind}' is not built in")),
+            _ => {
+                return Err(format!(
+                    "the matcher '{kind}' is not supported; see reference/targets.md \
+                                 in the documentation"
+                ));
+            }
         })
     }
 
@@ -176,12 +181,17 @@ impl Matcher<'_> {
         budget: &mut Budget,
     ) -> Result<bool, String> {
         if depth > DEPTH_MAX {
-            return Err(format!("brackets and node groups nest deeper than {DEPTH_MAX}"));
+            return Err(format!(
+                "brackets and node groups exceed the nesting limit of {DEPTH_MAX}; \
+                                check for a node group that refers to itself"
+            ));
         }
 
         budget.spend(VALUE_STEPS).map_err(too_expensive)?;
         match words.next() {
-            None | Some("and" | "or" | ")") => Err("an operator lacks its target".into()),
+            None | Some("and" | "or" | ")") => {
+                Err("`and`, `or` or `not` is missing its operand".into())
+            }
             Some("not") => Ok(!self.eval_operand(words, depth + 1, budget)?),
             Some("(") => {
                 let matched = self.eval_expression(words, depth + 1, budget)?;
@@ -265,9 +275,7 @@ fn regex_matches_start(
         }
     }
 
-    Err(format!(
-        "the regular expression is too expensive for this text ({last_error}): simplify it"
-    ))
+    Err(format!("the regular expression is too expensive to match ({last_error}); simplify it"))
 }
 
 /// Returns whether a target of the form `path:pattern` matches the grains or pillar in `data`,

@@ -118,8 +118,10 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
     if let Some(unknown) =
         only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
     {
-        return Err(SourceLocation::default()
-            .error(format!("the pillar has no environment '{unknown}': see pillar_roots")));
+        return Err(SourceLocation::default().error(format!(
+            "pillar environment '{unknown}' not found; check pillarenv and \
+                            pillar_roots"
+        )));
     }
 
     // The minion chooses its grains, so templates must treat them as untrusted input.
@@ -266,7 +268,8 @@ impl PillarLoader<'_> {
                 RESERVED_VARIABLES.into_iter().find(|name| get(&include_defaults, *name).is_some())
             {
                 return Err(location.error(format!(
-                    "the defaults of an include cannot set '{name}': choose another name"
+                    "the defaults of an include cannot set the reserved variable '{name}'; choose \
+                     another name"
                 )));
             }
 

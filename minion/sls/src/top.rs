@@ -101,9 +101,9 @@ pub(crate) fn select_pillar(
         // data for this minion.
         if merged.is_empty() && !is_merged(only) {
             return Err(SourceLocation::default().error(format!(
-                "the top.sls of base does not name the environment '{only}', \
-                 so only a job of an admin can choose it: name it there, \
-                 or see pillar_trust_pillarenv"
+                "only a job of an admin can choose the pillar environment '{only}', because \
+                 top.sls in base does not list it; add it to that file, or see the setting \
+                 pillar_trust_pillarenv"
             )));
         }
     }
@@ -141,9 +141,10 @@ fn merge_tops(
                     continue;
                 }
                 if targets.kind() != ValueKind::Map {
-                    return Err(document
-                        .locate(&[&environment])
-                        .error("an environment has to be a map of targets"));
+                    return Err(document.locate(&[&environment]).error(
+                        "an environment in a top file must be a mapping from targets to \
+                                lists of SLS names",
+                    ));
                 }
 
                 for (target, entries) in pairs(&targets) {
@@ -227,7 +228,7 @@ fn select_for_target(
     let kind =
         target_option(entries, "match").map_or_else(|| "compound".into(), |kind| python_str(&kind));
     let matches = renderer.matcher().matches(&kind, target, ":").map_err(|reason| {
-        let message = format!("the target '{target}' is wrong: {reason}");
+        let message = format!("invalid target '{target}' in the top file: {reason}");
         Error::new(ErrorKind::InvalidTarget, message).at(&defaults.location)
     })?;
     if !matches {

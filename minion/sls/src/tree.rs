@@ -29,8 +29,9 @@ impl dyn Tree {
     /// not exist, and fails if it is not UTF-8.
     pub(crate) fn read_text(&self, environment: &str, path: &str) -> io::Result<Option<String>> {
         let Some(bytes) = self.read(environment, path)? else { return Ok(None) };
-        let text = String::from_utf8(bytes)
-            .map_err(|_| io::Error::other(format!("{path} is not UTF-8")))?;
+        let text = String::from_utf8(bytes).map_err(|_| {
+            io::Error::other(format!("{path} is not valid UTF-8; convert it to UTF-8"))
+        })?;
         Ok(Some(if text.contains('\r') { text.replace("\r\n", "\n") } else { text }))
     }
 

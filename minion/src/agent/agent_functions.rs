@@ -95,7 +95,7 @@ async fn dispatch(
         "grains.setval" => set_grain(loop_handle, args, true).await,
         "grains.delval" => set_grain(loop_handle, args, false).await,
         other => Err(FunctionError::Failed(format!(
-            "{other} is in the table of functions, but nothing carries it out"
+            "function {other} is listed as built in but has no implementation; this is a bug"
         ))),
     }
 }
@@ -133,8 +133,8 @@ async fn evaluate(
     // their configuration.
     if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
         return Err(FunctionError::Failed(format!(
-            "{} gave a value with a secret in it, which the mine does not take: \
-             use `saltern secret give`",
+            "cannot send the result of {} to the mine, because it contains a secret; share \
+             secrets with `saltern secret give` instead",
             entry.function
         )));
     }
@@ -164,7 +164,8 @@ async fn evaluate_all(
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
             Err(FunctionError::Failed(cause) | FunctionError::Arguments(ArgumentError(cause))) => {
-                tracing::warn!(function = %entry.name, cause, "a mine function failed");
+                tracing::warn!(function = %entry.name, cause, "mine function failed; check its \
+                                 entry in mine_functions");
                 failures.push(format!("{}: {cause}", entry.name));
             }
         }
@@ -199,9 +200,14 @@ async fn mine_send(
     args: &Args,
 ) -> FunctionResult {
     let name = args.required_text("name")?;
-    let Invocation { function, arguments, keywords } = call
-        .mine_send_inner_call()
-        .ok_or_else(|| ArgumentError("mine_function is no name of a function".into()))?;
+    let Invocation { function, arguments, keywords } =
+        call.mine_send_inner_call().ok_or_else(|| {
+            ArgumentError(
+                "mine_function must be the name of a function, such as \
+                                 network.ip_addrs"
+                    .into(),
+            )
+        })?;
     let readers =
         MineFunction::take_readers(&mut args.keywords().clone()).map_err(ArgumentError)?;
     let entry = MineFunction { name: name.clone(), function, arguments, keywords, readers };
@@ -231,7 +237,7 @@ async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -
     }
 
     Err(FunctionError::Failed(format!(
-        "These mine functions failed and keep their former values:\n{}",
+        "These mine functions failed, so the mine keeps their previous values:\n{}",
         failures.join("\n")
     )))
 }
@@ -257,7 +263,7 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
         .map_or(Some(TargetKind::Glob), TargetKind::from_name)
         .ok_or_else(|| {
             ArgumentError(format!(
-                "tgt_type {:?} is none of glob, pcre, list, grain, compound",
+                "invalid tgt_type {:?}; use glob, pcre, list, grain or compound",
                 type_name.unwrap_or_default()
             ))
         })?;
@@ -268,7 +274,9 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
         .await?
         .map_err(FunctionError::Failed)?
     else {
-        return Err(FunctionError::Failed("the master gave an answer to another question".into()));
+        return Err(FunctionError::Failed(
+            "the master sent an unexpected response to mine.get; this is a bug".into(),
+        ));
     };
 
     let values: Map =
@@ -334,7 +342,7 @@ async fn kill_job(loop_handle: &LoopHandle, call: &Invocation) -> FunctionResult
         Ok(Some(pid)) => {
             Ok(json!(format!("Signal 15 sent to job {target_jid} at pid {pid}")).into())
         }
-        Ok(None) => Ok(json!(format!("Job {target_jid} does not run here")).into()),
+        Ok(None) => Ok(json!(format!("Job {target_jid} is not running on this minion")).into()),
         Err(reason) => Err(FunctionError::Failed(reason)),
     }
 }
@@ -353,7 +361,11 @@ async fn refresh_grains(loop_handle: &LoopHandle) -> FunctionResult {
 async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> FunctionResult {
     let key = args.required_text("key")?;
     if key.is_empty() || crate::grains::RESERVED_GRAINS.contains(&key.as_str()) {
-        return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
+        return Err(ArgumentError(format!(
+            "cannot set the grain {key:?}: the name is reserved or empty; \
+                                 choose another name"
+        ))
+        .into());
     }
 
     let value = if is_setval { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
@@ -400,8 +412,9 @@ mod tests {
             let result = dispatch(name, &loop_handle, &context, &call, &Args::default()).await;
 
             // `dispatch` fails with exactly this message for a function that it does not implement.
-            let missing =
-                format!("{name} is in the table of functions, but nothing carries it out");
+            let missing = format!(
+                "function {name} is listed as built in but has no implementation; this is a bug"
+            );
             let is_implemented = result != Err(FunctionError::Failed(missing));
             assert_eq!(is_implemented, entry.runner == Runner::Agent, "{name}");
         }

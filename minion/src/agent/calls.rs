@@ -255,7 +255,8 @@ impl AgentCore {
         if *verdict == SlotVerdict::Denied {
             tracing::warn!(
                 %jid,
-                "did not start a batched job: its slot has expired, or the job was ended"
+                "batched job not started: the job has ended, or this minion's slot in the batch \
+                 has expired"
             );
         }
 
@@ -289,7 +290,9 @@ impl AgentCore {
                     return LoadedOutcome::TooLarge;
                 }
                 outbox.load(jid).map(LoadedOutcome::Parts).unwrap_or_else(|error| {
-                    tracing::error!(%jid, %error, "an outcome cannot be read");
+                    tracing::error!(%jid, %error, "cannot read a job result from the data \
+                                 directory, so it was not \
+                                 sent to the master; check the disk");
                     LoadedOutcome::Unreadable
                 })
             };
@@ -472,7 +475,7 @@ impl AgentCore {
                 // These refusals are temporary. Queue the payload again, and wait before the next call.
             }
             Err(refusal @ (CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted)) => {
-                tracing::debug!(%refusal, "a call was refused");
+                tracing::debug!(%refusal, "master temporarily refused a request; retrying");
                 self.handle_unanswered(purpose);
                 self.back_off(now, None);
             }
@@ -519,7 +522,10 @@ impl AgentCore {
             (CallPurpose::Relayed(relayed), response) => relayed.answer(Ok(response)),
             // The response does not fit the type of the call.
             (purpose, _) => {
-                tracing::error!("the master gave an answer to another question");
+                tracing::error!(
+                    "master sent a response that does not match the request, which is \
+                                 a bug; retrying"
+                );
                 self.handle_unanswered(purpose);
             }
         }
@@ -529,13 +535,18 @@ impl AgentCore {
     fn handle_invalid(&mut self, purpose: CallPurpose, reason: &str) {
         match purpose {
             CallPurpose::Accept(jids) => {
-                tracing::warn!(reason, "the master refused the report of accepted jobs");
+                tracing::warn!(
+                    reason,
+                    "master rejected the report that this minion has accepted jobs; \
+                                 the report is not sent again"
+                );
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
             // An earlier claim may have been committed, so the minion must keep claiming until it
             // gets a verdict.
             CallPurpose::Claim(jid) => {
-                tracing::warn!(%jid, reason, "the master refused the claim of a slot");
+                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; \
+                                 retrying");
                 self.delay_claims();
             }
             CallPurpose::Return(flight, charge) => {

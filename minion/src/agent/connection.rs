@@ -280,7 +280,8 @@ impl Connection {
         let event = tokio::select! {
             biased;
             reason = &mut self.send_error => {
-                ConnectionEvent::Lost(reason.unwrap_or_else(|_| "the sending task is gone".into()))
+                ConnectionEvent::Lost(reason.unwrap_or_else(|_| "the task that sends messages to \
+                                 the master has stopped".into()))
             }
             message = self.receiver.recv_or_progress() => match message {
                 Ok(Received::Message(message)) => self.event_of(message),
@@ -289,7 +290,8 @@ impl Connection {
             },
             activity = fanout_activity => match activity {
                 FanoutActivity::Received(Ok(broadcast)) => ConnectionEvent::Broadcast(Box::new(broadcast)),
-                FanoutActivity::Received(Err(error)) => ConnectionEvent::Lost(format!("fan-out: {error}")),
+                FanoutActivity::Received(Err(error)) => ConnectionEvent::Lost(format!("the \
+                                 connection to the master's publish port failed: {error}")),
                 FanoutActivity::Opened(Ok(mut subscriber)) => {
                     // Install the keys that arrived while the subscription was being opened.
                     for key in self.pending_keys.drain(..) {
@@ -328,7 +330,9 @@ async fn send_queued_messages(
                 Err(error @ saltern_pubsub::channel::SessionError::Large { .. }) => {
                     // The oversized message was not sent, but the session is still usable. The call
                     // in the message will time out.
-                    tracing::error!(%error, "a message was not sent");
+                    tracing::error!(%error, "dropped a message to the master because it exceeds \
+                                 the size \
+                                 limit; its request will time out");
                 }
                 Err(error) => return Some(error.to_string()),
             }

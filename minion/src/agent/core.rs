@@ -173,7 +173,8 @@ impl AgentCore {
             // The list may have been stored under another `ca_fingerprint`. The current
             // configuration takes precedence.
             if let Err(error) = trust.handle_master_list(stored.ca, &stored.master_list) {
-                tracing::warn!(%error, "the master list on disk is not used");
+                tracing::warn!(%error, "ignoring the saved master list, which cannot be verified; \
+                                 connecting to the configured masters instead");
             }
         }
 
@@ -187,7 +188,8 @@ impl AgentCore {
         // all older jobs.
         if health == JournalHealth::Damaged || (health == JournalHealth::New && !is_new_dir) {
             tracing::error!(
-                "the journal is damaged or gone; jobs opened before the next keepalive are not run"
+                "the journal that records which jobs have run is corrupt or missing; jobs created \
+                 before the next contact with a master are skipped so that none runs twice"
             );
             incarnation_record = dir.create_incarnation(
                 Some(incarnation_record),
@@ -209,7 +211,8 @@ impl AgentCore {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    "the saved addresses of masters are not used; they are learned again"
+                    "ignoring the saved addresses of masters; they will be discovered again, no \
+                     action is needed"
                 );
             }
         }
@@ -357,18 +360,21 @@ impl AgentCore {
         let running = self.running.len() + self.to_claim.len();
         let reason = if outbox_bytes >= config.outbox_bytes_max {
             Some(format!(
-                "{outbox_bytes} bytes of results wait to be committed, outbox_bytes_max is {}",
+                "its unsent job results ({outbox_bytes} bytes) have reached outbox_bytes_max \
+                 ({}); check that the minion is connected and that the cluster has a quorum",
                 config.outbox_bytes_max
             ))
         } else if age >= config.outbox_age_max {
-            let days = age.as_secs() / 86_400;
+            let age = saltern_wire::time::human(age);
             Some(format!(
-                "a result has waited for {days} days to be committed, \
-                 longer than outbox_age_seconds_max"
+                "a job result has been waiting for {age} to be stored by the masters, which \
+                 exceeds outbox_age_seconds_max; check that the minion is connected and that the \
+                 cluster has a quorum"
             ))
         } else if running >= config.jobs_running_max {
             Some(format!(
-                "{running} jobs run here already, jobs_running_max is {}",
+                "the number of running jobs ({running}) has reached jobs_running_max ({}); try \
+                 again later, or raise the limit",
                 config.jobs_running_max
             ))
         } else {
@@ -386,7 +392,7 @@ impl AgentCore {
         match &text {
             same if *same == self.report.trouble => {}
             Some(text) => tracing::error!("{}: {text}", self.config.id),
-            None => tracing::info!("the data directory can be written again"),
+            None => tracing::info!("data directory is writable again"),
         }
 
         self.report.trouble = text;
@@ -430,7 +436,8 @@ impl AgentCore {
                 Action::Conclude(jid, outcome) => self.store_outcome(jid, *outcome),
                 // The job was refused, and its outcome is held only in memory.
                 Action::SendOutcome(jid, outcome) => {
-                    tracing::warn!(%jid, reason = %outcome.value, "refused a job");
+                    tracing::warn!(%jid, reason = %outcome.value, "minion refused a job and will \
+                                 not run it");
                     self.deliver_from_memory(jid, &outcome);
                 }
                 Action::Ignore(jid, reason) => self.log_ignored(jid, &reason),
@@ -442,10 +449,10 @@ impl AgentCore {
     fn log_ignored(&mut self, jid: Option<JobId>, ignored: &crate::job_rules::IgnoreReason) {
         let jid = jid.map_or_else(|| "?".to_owned(), |jid| jid.to_string());
         match reason_of_job(ignored) {
-            None => tracing::debug!(jid, reason = %ignored, "did not run a job"),
+            None => tracing::debug!(jid, reason = %ignored, "ignored a job"),
             Some(reason) => {
                 if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
-                    tracing::warn!(jid, reason = %ignored, more, "did not run a job");
+                    tracing::warn!(jid, reason = %ignored, more, "ignored a job");
                 }
             }
         }
@@ -455,7 +462,8 @@ impl AgentCore {
     /// rate limit.
     pub(super) fn log_refusal(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
         if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
-            tracing::error!(reason, %cause, more, "refused");
+            tracing::error!(reason, %cause, more, "cannot access job data; check the minion's \
+                                 data directory");
         }
     }
 
@@ -469,7 +477,7 @@ impl AgentCore {
             function = %job.function,
             user = %job.user,
             trace,
-            "starts a job"
+            "starting job"
         );
 
         let context = self.context();
@@ -524,7 +532,8 @@ impl AgentCore {
         let jid = job.jid;
         if self.delivery.memory_bytes() > MEMORY_BYTES_MAX {
             self.rules.handle_pure_done(jid);
-            let text = "too many results wait in memory to be committed";
+            let text = "too many job results are waiting in memory to be stored by the masters; \
+                        check that the cluster has a quorum, then try again";
             self.deliver_from_memory(jid, &crate::job_rules::refused_outcome(text));
             return;
         }
@@ -574,7 +583,8 @@ impl AgentCore {
         if let Some(routes) = self.candidates.take_changed_routes()
             && let Err(error) = self.dir.store_record(ROUTES_FILE, &routes)
         {
-            tracing::warn!(%error, "the addresses of masters could not be saved");
+            tracing::warn!(%error, "cannot save the addresses of masters; check that the data \
+                                 directory is writable");
         }
 
         // Check on the jobs whose end the agent would not be notified of, such as those that it

@@ -120,7 +120,10 @@ impl GrainStore {
         let merged = grains::merge_layers(&self.id, &self.host, &self.configured, &assigned);
         let len = grains_report_len(&merged);
         let stored = if len > FACTS_BYTES_MAX {
-            Err(format!("the grains would have {len} bytes, the limit is {FACTS_BYTES_MAX}"))
+            Err(format!(
+                "cannot set the grain: the grains would total {len} bytes, which exceeds \
+                         the limit of {FACTS_BYTES_MAX}; remove or shorten some grains"
+            ))
         } else {
             self.dir.store_grains(&assigned).map_err(|error| error.to_string())
         };
@@ -159,7 +162,10 @@ impl GrainStore {
         if len > FACTS_BYTES_MAX {
             self.handle_invalid(
                 self.digest,
-                &format!("they have {len} bytes, the limit is {FACTS_BYTES_MAX}"),
+                &format!(
+                    "their size of {len} bytes exceeds the limit of {FACTS_BYTES_MAX}; \
+                          remove or shorten some grains"
+                ),
             );
             return None;
         }
@@ -177,7 +183,8 @@ impl GrainStore {
         if before != self.reported
             && let Err(error) = self.dir.store_reported_facts(&self.reported)
         {
-            tracing::warn!(%error, "the grains will be reported again after a restart");
+            tracing::warn!(%error, "cannot record in the data directory that the grains were \
+                                 reported; they will be sent again after a restart");
         }
         if digest == self.digest {
             self.notify_waiters(&Ok(()));
@@ -192,10 +199,14 @@ impl GrainStore {
     /// Records that the grains with `digest` were rejected permanently, and fails all waiting
     /// callers.
     pub(super) fn handle_invalid(&mut self, digest: [u8; 32], reason: &str) {
-        tracing::error!(reason, "the grains were refused");
+        tracing::error!(
+            reason,
+            "cannot report grains to the masters; targeting uses the previous \
+                                 grains until this is fixed"
+        );
         self.in_flight = false;
         self.refused = Some(digest);
-        self.notify_waiters(&Err(format!("the grains were refused: {reason}")));
+        self.notify_waiters(&Err(format!("cannot report the grains to the masters: {reason}")));
     }
 
     fn notify_waiters(&mut self, result: &Result<(), AgentLoopError>) {

@@ -110,10 +110,16 @@ impl AgentCore {
     /// master list.
     pub(super) fn not_admitted_reason(&self, connection: &Connection) -> String {
         match self.rules.trust.listing_of(&connection.certificate) {
-            MasterListing::Absent => "it is not in the master list and brought no newer one".into(),
-            MasterListing::FirstContact => "it brought no master list".into(),
+            MasterListing::Absent => {
+                "the master is not in this minion's master list and did not send \
+                                 a newer list"
+                    .into()
+            }
+            MasterListing::FirstContact => "the master did not send the master list in time".into(),
             MasterListing::Listed => {
-                "it brought no proof from a majority that its master list is the newest".into()
+                "the master did not prove that a majority of masters confirms its master list as \
+                 the newest"
+                    .into()
             }
         }
     }
@@ -166,8 +172,8 @@ impl AgentCore {
                     ConnectionAction::Stay
                 } else {
                     ConnectionAction::Leave(
-                        "it sent too many messages before proving that it is in the newest master \
-                         list"
+                        "the master sent too many messages before proving that it is in the \
+                         newest master list"
                             .into(),
                     )
                 }
@@ -194,7 +200,7 @@ impl AgentCore {
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
                 self.refusals.count("grant_of_other_master", now);
                 ConnectionAction::Leave(format!(
-                    "it grants the fan-out of master {}",
+                    "the master sent the broadcast key of a different master, {}",
                     grant.key.master
                 ))
             }
@@ -249,7 +255,9 @@ impl AgentCore {
         match self.rules.trust.handle_master_list(connection.ca, signed) {
             Err(error) => {
                 self.refusals.count(reason_of_master_list(&error), now);
-                return ConnectionAction::Leave(format!("its master list is refused: {error}"));
+                return ConnectionAction::Leave(format!(
+                    "the master sent an invalid master list: {error}"
+                ));
             }
             Ok(None) => {
                 // The list is valid but not newer. Count it as refused only if it is older, not if
@@ -262,7 +270,9 @@ impl AgentCore {
             }
             Ok(Some(newer)) => {
                 if let Err(error) = self.dir.store_master_list(&newer) {
-                    tracing::error!(%error, "the master list could not be saved");
+                    tracing::error!(%error, "cannot save the master list; check that the data \
+                                 directory is \
+                                 writable");
                 }
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();
@@ -282,7 +292,9 @@ impl AgentCore {
     /// Returns `Leave` if the master is not in the list.
     fn admit(&mut self, connection: &mut Connection, now: Duration) -> ConnectionAction {
         match self.rules.trust.listing_of(&connection.certificate) {
-            MasterListing::Absent => ConnectionAction::Leave("it is not in the master list".into()),
+            MasterListing::Absent => {
+                ConnectionAction::Leave("the master is not in the cluster's master list".into())
+            }
             MasterListing::FirstContact => ConnectionAction::Stay,
             MasterListing::Listed if !self.has_newest_master_list(now) => ConnectionAction::Stay,
             MasterListing::Listed => {
@@ -333,23 +345,32 @@ impl AgentCore {
 
         match key_status {
             KeyStatus::Accepted { ordinal } => {
-                tracing::info!(%ordinal, "the key of {id} is accepted")
+                tracing::info!(%ordinal, "the key of {id} is accepted; the minion can run jobs")
             }
             KeyStatus::Pending => tracing::warn!(
                 %fingerprint,
-                "the key of {id} is pending; compare the fingerprint and accept it with: saltern key accept {id}"
+                "the key of {id} is pending; compare the fingerprint with `saltern key show \
+                 {id}`, then run `saltern key accept {id}`"
             ),
-            KeyStatus::Rejected => tracing::error!(%fingerprint, "the key of {id} is rejected"),
+            KeyStatus::Rejected => {
+                tracing::error!(%fingerprint, "the key of {id} is rejected, so this minion gets \
+                                 no jobs; if \
+                                 that is a mistake, run `saltern key accept --include-decided \
+                                 {id}`")
+            }
             KeyStatus::Denied => {
                 tracing::error!(
                     %fingerprint,
-                    "the id {id} belongs to another key; delete that one or choose another id"
+                    "the id {id} belongs to another key, so this minion's key is denied; set a \
+                     different `id`, or run `saltern key delete {id}` if this host replaces the \
+                     old one"
                 );
             }
             KeyStatus::Cloned => {
                 tracing::error!(
                     %fingerprint,
-                    "another machine has the key of {id}; {}",
+                    "another machine uses the same key as {id}, probably because it was cloned; \
+                     {}",
                     remedy_for_clone(id)
                 );
             }
@@ -388,7 +409,7 @@ impl AgentCore {
         if keepalive.cluster != connection.certificate.cluster {
             self.refusals.count("keepalive_of_other_cluster", now);
             return ConnectionAction::Leave(format!(
-                "its keepalive is of cluster {}",
+                "the master sent a keepalive that belongs to a different cluster, {}",
                 keepalive.cluster
             ));
         }
@@ -397,7 +418,8 @@ impl AgentCore {
         if keepalive.master_list.0 < generation {
             self.refusals.count("keepalive_of_old_generation", now);
             return ConnectionAction::Leave(format!(
-                "it is of generation {}, which generation {generation} fenced",
+                "the master predates a restore or recovery of the cluster (it has generation {}, \
+                 the current one is {generation})",
                 keepalive.master_list.0
             ));
         }

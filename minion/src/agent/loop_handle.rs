@@ -59,16 +59,17 @@ impl LoopHandle {
     ) -> Result<T, FunctionError> {
         let (reply, response) = oneshot::channel();
         self.send(make_request(reply)).await?;
-        response.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
+        response.await.map_err(|_| {
+            FunctionError::Failed("the minion is stopping; try again after it has restarted".into())
+        })
     }
 
     /// Sends a request to the agent's loop without waiting for a reply.
     ///
     /// Fails if the agent is stopping.
     pub(super) async fn send(&self, request: LoopRequest) -> Result<(), FunctionError> {
-        self.requests
-            .send(request)
-            .await
-            .map_err(|_| FunctionError::Failed("the minion is stopping".into()))
+        self.requests.send(request).await.map_err(|_| {
+            FunctionError::Failed("the minion is stopping; try again after it has restarted".into())
+        })
     }
 }

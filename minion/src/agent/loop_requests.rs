@@ -82,7 +82,7 @@ impl AgentCore {
         match self.executor.kill(jid) {
             Ok(true) => Ok(Some(pid)),
             Ok(false) => Ok(None),
-            Err(error) => Err(format!("job {jid} cannot be ended: {error}")),
+            Err(error) => Err(format!("cannot kill job {jid}: {error}")),
         }
     }
 }

@@ -57,13 +57,14 @@ use tokio_util::task::TaskTracker;
 pub enum StartError {
     /// The configuration has no `ca_fingerprint`.
     #[error(
-        "ca_fingerprint is not set: put the fingerprint that `saltern cluster status` shows into \
-         the configuration"
+        "ca_fingerprint is not set; add the CA fingerprint that `saltern cluster status` shows to \
+         the minion's configuration, or pass --ca-fingerprint"
     )]
     NoCaFingerprint,
     /// The configuration names no master.
     #[error(
-        "no master is configured: set `master: [HOST, …]` in the configuration or give --master"
+        "no master is configured; set `master: [HOST, …]` in the minion's configuration, or pass \
+         --master"
     )]
     NoMaster,
     /// The data directory could not be read or written.

@@ -88,7 +88,7 @@ impl AgentCore {
             Ok(false) => self.interrupt(jid),
             Err(error) => self.log_refusal(
                 "jobs_unreadable",
-                &format!("cannot tell whether job {jid} runs: {error}"),
+                &format!("cannot check whether job {jid} is still running: {error}; retrying"),
             ),
         }
     }
@@ -121,13 +121,15 @@ impl AgentCore {
             Ok(0) => {}
             // The next poll checks whether they are gone.
             Ok(count) => {
-                tracing::warn!(%jid, count, "killed processes of a job whose supervisor is gone");
+                tracing::warn!(%jid, count, "killed the remaining processes of a job whose \
+                                 supervising \
+                                 process died");
                 return;
             }
             Err(error) => {
                 self.log_refusal(
                     "remains_unreadable",
-                    &format!("cannot look for processes of job {jid}: {error}"),
+                    &format!("cannot list the remaining processes of job {jid}: {error}; retrying"),
                 );
                 return;
             }
@@ -142,7 +144,9 @@ impl AgentCore {
             }
         };
 
-        tracing::warn!(%jid, function, "a job was interrupted by a crash");
+        tracing::warn!(%jid, function, "job was interrupted by a crash and will not be restarted; \
+                                 check \
+                                 the host before you run it again");
         self.store_outcome(jid, interrupted_outcome(&function));
     }
 
@@ -194,7 +198,9 @@ impl AgentCore {
                 if *location == OutcomeLocation::Disk {
                     self.outbox.set_aside(*jid)?;
                 }
-                tracing::error!(%jid, reason, "the masters refuse an outcome; it is kept aside");
+                tracing::error!(%jid, reason, "masters rejected a job result; it is kept as an \
+                                 .aside file in \
+                                 the data directory and is not sent again");
             }
         }
 
@@ -205,7 +211,9 @@ impl AgentCore {
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. }))
             && let Err(error) = self.dir.remove_job_markers(jid)
         {
-            tracing::warn!(%jid, %error, "the marker files of a job could not be removed");
+            tracing::warn!(%jid, %error, "cannot remove the marker files of a finished job; check \
+                                 that the \
+                                 data directory is writable");
         }
 
         Ok(())
@@ -222,13 +230,16 @@ fn jid_of(settled: &DeliveryResult) -> JobId {
 fn log_verdict(jid: JobId, verdict: ReturnVerdict) {
     match verdict {
         ReturnVerdict::Committed | ReturnVerdict::Duplicate | ReturnVerdict::Part => {
-            tracing::debug!(%jid, ?verdict, "outcome committed")
+            tracing::debug!(%jid, ?verdict, "job result stored by the masters")
         }
         ReturnVerdict::Conflict => {
-            tracing::error!(%jid, "another outcome of this job was committed before this one")
+            tracing::error!(%jid, "masters already have a different result of this job from this \
+                                 minion; check whether another host uses this minion's key")
         }
         ReturnVerdict::Orphan | ReturnVerdict::Untargeted => {
-            tracing::warn!(%jid, ?verdict, "the outcome was kept, but its job does not expect it");
+            tracing::warn!(%jid, ?verdict, "masters stored a result for a job that is unknown or \
+                                 did not \
+                                 target this minion; no action is needed");
         }
     }
 }

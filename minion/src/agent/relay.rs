@@ -61,9 +61,17 @@ impl RelayQueue {
                 | Call::Facts(_)
                 | Call::MineReport(_)
         ) {
-            relayed.answer(Err("only the agent itself reports to masters".into()));
+            relayed.answer(Err(
+                "a function tried to send a report that only the minion process is \
+                                allowed to send to masters; this is a bug"
+                    .into(),
+            ));
         } else if self.0.len() >= WAITING_MAX {
-            relayed.answer(Err("too many calls wait for a master".into()));
+            relayed.answer(Err(
+                "too many requests are waiting for a master; check that the minion \
+                                is connected, then try again"
+                    .into(),
+            ));
         } else {
             self.0.push_back(relayed);
         }
@@ -94,7 +102,11 @@ impl RelayQueue {
     pub(super) fn poll(&mut self, now: Duration) {
         for relayed in std::mem::take(&mut self.0) {
             if now >= relayed.deadline {
-                relayed.answer(Err("no master answered in time".into()));
+                relayed.answer(Err(
+                    "timed out waiting for a master to respond; check that the minion \
+                                 is connected and its key is accepted"
+                        .into(),
+                ));
             } else {
                 self.0.push_back(relayed);
             }

@@ -149,10 +149,15 @@ pub(super) async fn run(
 
     // Compact the journal before exiting.
     if let Err(error) = agent.core.journal.rewrite(agent.core.rules.ledger()) {
-        tracing::warn!(%error, "the journal could not be compacted");
+        tracing::warn!(%error, "cannot compact the job journal before exiting; check that the \
+                                data directory is writable and has free space");
     }
 
-    tracing::info!(running = agent.core.running.len(), "stopped; supervised jobs go on");
+    tracing::info!(
+        running = agent.core.running.len(),
+        "minion stopped; jobs that were running continue in their own \
+                                 processes"
+    );
 }
 
 impl AgentLoop {
@@ -163,7 +168,8 @@ impl AgentLoop {
         if let Some(lasted) = self.core.stall.handle_awake(due, now) {
             tracing::warn!(
                 lasted_ms = lasted.as_millis(),
-                "the process stood still: offers sent meanwhile may have expired"
+                "minion process was stalled and may have missed jobs; check whether the host was \
+                 suspended, swapping or overloaded"
             );
         }
         now
@@ -242,7 +248,7 @@ impl AgentLoop {
 
             if connection.admit_by.is_none() && !self.core.has_newest_master_list(now) {
                 leave_reason = Some(
-                    "no majority of the masters has confirmed the master list within \
+                    "a majority of masters has not confirmed the master list within \
                      auth_max_stale_seconds"
                         .to_owned(),
                 );
@@ -256,19 +262,26 @@ impl AgentLoop {
                     let round_trip_us =
                         round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
                     if !connection.send(ToMaster::Ping { sequence, round_trip_us }) {
-                        leave_reason = Some("it does not drain its queue".to_owned());
+                        leave_reason = Some(
+                            "the master is not reading this minion's messages fast enough"
+                                .to_owned(),
+                        );
                     }
                 }
                 LivenessAction::Gone(reason) => leave_reason = Some(reason),
                 LivenessAction::NoQuorum(since) => {
-                    unusable_reason =
-                        Some(format!("no quorum for {} s, another may have one", since.as_secs()));
+                    unusable_reason = Some(format!(
+                        "no quorum on this master for {} s; trying another master",
+                        since.as_secs()
+                    ));
                 }
             }
 
             if let Some(since) = self.core.poll_refused(now) {
-                unusable_reason =
-                    Some(format!("it has taken no call for {} s, another may", since.as_secs()));
+                unusable_reason = Some(format!(
+                    "the master has refused all requests for {} s; trying another master",
+                    since.as_secs()
+                ));
             }
 
             // Leave a master that is alive but unusable only if there is an alternative.
@@ -289,7 +302,10 @@ impl AgentLoop {
                 connection.report(&self.core.report);
                 for message in self.core.next_calls(self.subscribed, now) {
                     if !connection.send(message) {
-                        leave_reason = Some("it does not drain its queue".to_owned());
+                        leave_reason = Some(
+                            "the master is not reading this minion's messages fast enough"
+                                .to_owned(),
+                        );
                     }
                 }
             }
@@ -353,12 +369,14 @@ impl AgentLoop {
         match result {
             // The master is busy, and has told the minion when to dial again.
             Err(DialError::Slot(slot)) => {
-                tracing::info!(master = %address, wait_ms = slot.wait_ms, "the master has a queue");
+                tracing::info!(master = %address, wait_ms = slot.wait_ms, "master is busy with \
+                                 other new connections; retrying after the \
+                                 delay that it requested");
                 let random = self.core.random();
                 self.core.candidates.handle_slot(&address, slot, now, random);
             }
             Err(DialError::Failed(error)) => {
-                tracing::warn!(master = %address, %error, "could not attach");
+                tracing::warn!(master = %address, %error, "cannot connect to master; retrying");
                 let session_age = Duration::ZERO;
                 self.record_failure(&address, session_age, now);
             }
@@ -380,7 +398,7 @@ impl AgentLoop {
 
                 let master = connection.certificate.master;
                 let name = &connection.certificate.name;
-                tracing::info!(%master, name, address = %connection.address, "attached");
+                tracing::info!(%master, name, address = %connection.address, "connected to master");
                 self.primary = PrimarySession::Attached(Box::new(connection));
             }
         }
@@ -474,7 +492,13 @@ impl AgentLoop {
         let session_age = now.saturating_sub(connection.vitals.attached_at());
         let master = connection.certificate.master;
         let address = connection.address.clone();
-        tracing::warn!(%master, %address, reason, lived_ms = session_age.as_millis(), "left");
+        tracing::warn!(
+            %master,
+            %address,
+            reason,
+            lived_ms = session_age.as_millis(),
+            "disconnected from master; reconnecting"
+        );
         self.core.frames_refused.set_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();
         let reconnect_window = connection.vitals.reconnect_window();
@@ -594,7 +618,7 @@ pub(super) fn dial_master(
             Ok(link) => link.map_err(DialError::failed)?,
             Err(_) => {
                 return Err(DialError::Failed(format!(
-                    "{address}: no connection within {} ms",
+                    "connecting to {address} timed out after {} ms",
                     timeout.as_millis()
                 )));
             }

@@ -42,7 +42,7 @@ const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
 /// The reason that is logged for closing a session whose master is missing from a newer master
 /// list, which arrived on the minion's other session.
-const REMOVED: &str = "it was removed from the master list";
+const REMOVED: &str = "the master was removed from the master list";
 
 /// The purpose of the minion's second session, which it holds with another master than its primary
 /// one.
@@ -196,19 +196,21 @@ impl AgentLoop {
             LivenessAction::Fine => {}
             LivenessAction::Ping(sequence) => {
                 if !connection.send(ToMaster::Ping { sequence, round_trip_us: None }) {
-                    close_reason = Some("it does not drain its queue".to_owned());
+                    close_reason = Some(
+                        "the master is not reading this minion's messages fast enough".to_owned(),
+                    );
                 }
             }
             LivenessAction::Gone(reason) => close_reason = Some(reason),
             LivenessAction::NoQuorum(since) => {
-                close_reason = Some(format!("no quorum for {} s", since.as_secs()))
+                close_reason = Some(format!("no quorum on this master for {} s", since.as_secs()))
             }
         }
 
         // Enforce the deadline of a takeover, or periodically review the choice of master.
         match (purpose, primary) {
             (StandbyPurpose::Takeover { by, .. }, _) if now >= *by => {
-                close_reason = Some("it did not take over in time".to_owned())
+                close_reason = Some("the move to this master timed out".to_owned())
             }
             (StandbyPurpose::Standby { preferred }, Some(primary)) if now >= *review => {
                 *review = now + REVIEW_EVERY;
@@ -224,14 +226,17 @@ impl AgentLoop {
                     Some(best) => {
                         tracing::info!(
                             master = %best.master,
-                            "the second session is to wait elsewhere"
+                            "moving the standby connection to a more suitable master"
                         );
                         let purpose = StandbyPurpose::Standby { preferred: best.preferred };
                         self.dial_standby(best, purpose);
                         return;
                     }
                     // No master is eligible for a standby session any more, not even this one.
-                    None => close_reason = Some("it no longer takes sessions".to_owned()),
+                    None => {
+                        close_reason =
+                            Some("the master no longer accepts connections from minions".to_owned())
+                    }
                 }
             }
             (StandbyPurpose::Takeover { .. } | StandbyPurpose::Standby { .. }, _) => {}
@@ -322,7 +327,8 @@ impl AgentLoop {
                     StandbyPurpose::Takeover { .. } => {
                         tracing::info!(
                             master = %target.master,
-                            "did not move: it has no place for this minion in time"
+                            "did not move to another master, which is too busy to accept this \
+                             minion in time; staying with the current master"
                         );
                         Standby::Waiting { at: Some(at) }
                     }
@@ -334,7 +340,7 @@ impl AgentLoop {
                 tracing::debug!(
                     master = %target.address,
                     %error,
-                    "could not open a second session"
+                    "cannot open a standby connection to a second master; retrying"
                 );
                 match self.core.candidates.handle_unanswered(&target) {
                     Some(next) => self.dial_standby(next, purpose),
@@ -370,7 +376,8 @@ impl AgentLoop {
                     tracing::warn!(
                         master = %target.master,
                         %address,
-                        "no second session: only other masters answer"
+                        "cannot open a standby connection: the master's address leads only to \
+                         other masters; retrying later, check the load balancer if this persists"
                     );
                     self.record_standby_failure(target.master, REVIEW_EVERY, now);
                     return;
@@ -398,7 +405,9 @@ impl AgentLoop {
             tracing::warn!(
                 %master,
                 address = %target.address,
-                "another master answers there than the master list says"
+                "cannot open a standby connection: the address leads to a different master than \
+                 the master list states; retrying later, check DNS and the masters' advertised \
+                 addresses if this persists"
             );
             self.record_standby_failure(target.master, REVIEW_EVERY, now);
             return;
@@ -439,7 +448,7 @@ impl AgentLoop {
             master = %connection.certificate.master,
             reason,
             ?purpose,
-            "left the second session"
+            "closed the standby connection to a second master"
         );
         self.record_standby_failure(connection.certificate.master, retry_after, now);
     }
@@ -480,7 +489,9 @@ impl AgentLoop {
                     if is_accepted {
                         ConnectionAction::Stay
                     } else {
-                        ConnectionAction::Leave("the key is not accepted there".into())
+                        ConnectionAction::Leave(
+                            "this minion's key is not accepted on that master".into(),
+                        )
                     }
                 }
 
@@ -501,12 +512,16 @@ impl AgentLoop {
                 }
 
                 // The remaining messages are protocol errors on an idle standby session.
-                ToMinion::Keepalive(_) => {
-                    ConnectionAction::Leave("it sent a keepalive that was not asked for".into())
-                }
-                ToMinion::Credit { .. } => {
-                    ConnectionAction::Leave("it gave credit to a standby session".into())
-                }
+                ToMinion::Keepalive(_) => ConnectionAction::Leave(
+                    "protocol error: the master sent a keepalive on the standby \
+                                 connection"
+                        .into(),
+                ),
+                ToMinion::Credit { .. } => ConnectionAction::Leave(
+                    "protocol error: the master requested job results on the standby \
+                                 connection"
+                        .into(),
+                ),
                 message @ (ToMinion::Grant(_)
                 | ToMinion::Rekey(_)
                 | ToMinion::Offer(_)
@@ -515,7 +530,9 @@ impl AgentLoop {
                         self.core.handle_message(connection, message, now)
                     } else {
                         ConnectionAction::Leave(
-                            "it sent a message that belongs on a primary session".into(),
+                            "protocol error: the master sent a message for the primary connection \
+                             on the standby connection"
+                                .into(),
                         )
                     }
                 }
@@ -558,7 +575,8 @@ impl AgentLoop {
             tracing::info!(
                 master = %peer,
                 slot_ms,
-                "other masters report this master as down: pinging it once more"
+                "other masters report the current master as down; pinging it once more before \
+                 failing over"
             );
             primary.vitals.handle_reported_down(Duration::from_millis(slot_ms), now);
         }
@@ -645,7 +663,8 @@ impl AgentLoop {
             None => {
                 tracing::warn!(
                     to = ?request.to,
-                    "asked to move, and no other master is known that takes sessions"
+                    "cannot move to another master as requested: no other known master accepts \
+                     minions; check `saltern cluster status`"
                 )
             }
         }
@@ -660,7 +679,8 @@ impl AgentLoop {
             return;
         };
 
-        tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved");
+        tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved to \
+                                 another master");
 
         // A minion that an operator has moved stays with that master until it has to leave.
         self.is_pinned = reason == MoveReason::Asked;
@@ -701,7 +721,7 @@ impl AgentLoop {
         tracing::info!(
             master = %connection.certificate.master,
             reason = reason.name(),
-            "works through its second session"
+            "switched to the standby master"
         );
         self.subscribed = false;
         self.is_pinned = false;

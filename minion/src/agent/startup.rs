@@ -50,7 +50,11 @@ impl AgentCore {
             while let Ok(Err(cause)) =
                 handle.request(|reply| LoopRequest::Master(call.clone(), reply)).await
             {
-                tracing::warn!(cause, "startup_states have to wait");
+                tracing::warn!(
+                    cause,
+                    "cannot apply startup_states yet, because the request to the \
+                                 master failed; retrying"
+                );
                 tokio::time::sleep(STARTUP_RETRY_PAUSE).await;
             }
             FinishedWork::Nothing

@@ -92,13 +92,15 @@ impl Subscription {
             tracing::info!(
                 %address,
                 %error,
-                "cannot reach the master's fan-out; jobs come through the session meanwhile"
+                "cannot reach the master's publish port; retrying, and receiving jobs over the \
+                 main connection meanwhile"
             );
         } else if self.failures == FAILURES_UNTIL_WARNING {
             tracing::warn!(
                 %address,
                 %error,
-                "still cannot reach the master's fan-out; let that port through, or set `publish_port` to the forwarded port"
+                "still cannot reach the master's publish port; open that port in the firewall, or \
+                 set `publish_port` if it is forwarded under another number"
             );
         }
     }
@@ -109,7 +111,7 @@ impl Subscription {
             tracing::info!(
                 address = %self.grant.address,
                 failures = self.failures,
-                "reached the master's fan-out"
+                "connected to the master's publish port"
             );
         }
     }

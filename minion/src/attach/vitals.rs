@@ -161,7 +161,7 @@ impl Vitals {
             no_quorum_since: None,
             setup_deadline: Some((
                 now + KEY_STATUS_WITHIN,
-                "it did not send the status of this minion's key",
+                "the master did not send the status of this minion's key in time",
             )),
             stable: false,
             receiving_since: None,
@@ -279,7 +279,7 @@ impl Vitals {
     pub fn handle_promoted(&mut self, timeouts: LivenessTimeouts, now: Duration) {
         self.timeouts = timeouts;
         self.setup_deadline =
-            Some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
+            Some((now + SUBSCRIBE_WITHIN, "timed out subscribing to the master's job broadcasts"));
         self.handle_reported_down(timeouts.ping_interval, now);
     }
 
@@ -308,8 +308,10 @@ impl Vitals {
     /// the minion is not yet subscribed to the fan-out, starts the deadline for subscribing.
     pub fn handle_key_status(&mut self, accepted: bool, now: Duration) {
         let must_subscribe = accepted && self.keepalive_due.is_none();
-        self.setup_deadline = must_subscribe
-            .then_some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
+        self.setup_deadline = must_subscribe.then_some((
+            now + SUBSCRIBE_WITHIN,
+            "timed out subscribing to the master's job broadcasts",
+        ));
     }
 
     /// Records that the subscription to the fan-out is open, so keepalives are expected from now
@@ -362,7 +364,7 @@ impl Vitals {
             && now >= self.pong_due(since)
         {
             return LivenessAction::Gone(format!(
-                "no answer on the session for {} ms",
+                "the master has not responded for {} ms",
                 now.saturating_sub(since).as_millis()
             ));
         }
@@ -372,13 +374,16 @@ impl Vitals {
             && now >= self.with_grace(due, SUSPECT_PONG_TIMEOUT)
         {
             return LivenessAction::Gone(
-                "it was reported as down and did not answer a ping".to_owned(),
+                "the master was reported as down and did not respond to a ping".to_owned(),
             );
         }
         if let Some((due, timeout)) = self.keepalive_due
             && now >= self.with_grace(due, timeout)
         {
-            return LivenessAction::Gone(format!("no keepalive for {} ms", timeout.as_millis()));
+            return LivenessAction::Gone(format!(
+                "the master has sent no keepalive for {} ms",
+                timeout.as_millis()
+            ));
         }
 
         // The session must be set up in time. `reason` describes the step that is overdue.

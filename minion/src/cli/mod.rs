@@ -54,9 +54,25 @@ const EXIT_CONFIG: u8 = 78;
 /// needed, so an idle minion has none.
 const BLOCKING_THREADS_MAX: usize = 8;
 
-/// The Saltern minion, which runs jobs from any master of its cluster.
+/// The end of `--help`.
+const AFTER_HELP: &str = "\
+Exit codes:
+  0   success
+  1   the function failed, or another error occurred
+  64  the command line is invalid
+  70  the minion had an internal error
+  75  this host has no name yet, so the minion has no id
+  78  the configuration or the data directory is invalid
+
+Examples:
+  saltern-minion --master m1.example.org --ca-fingerprint FINGERPRINT
+  saltern-minion call test.ping
+  saltern-minion fingerprint";
+
+/// Run the Saltern minion, which executes jobs from the masters on this host
 #[derive(Debug, Parser)]
 #[command(name = "saltern-minion", version, args_conflicts_with_subcommands = true)]
+#[command(after_help = AFTER_HELP)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -66,25 +82,36 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Connects to a master and runs jobs until the minion is stopped. This is the default.
+    /// Connect to the masters and run jobs until stopped (the default command)
+    #[command(after_help = "Examples:\n  \
+        saltern-minion run --config /etc/saltern/minion.yaml\n  \
+        saltern-minion run --master m1.example.org,m2.example.org --ca-fingerprint FINGERPRINT")]
     Run {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Runs one function on this host immediately, without a job from a master.
+    /// Run one function on this host and print its result, without creating a job
+    #[command(after_help = "Examples:\n  \
+        saltern-minion call grains.item os\n  \
+        saltern-minion call --output json pillar.items\n  \
+        saltern-minion call --file-root ./salt state.apply nginx test=True")]
     Call(call::CallArgs),
-    /// Assesses or tests a state tree. For internal use by `saltern`.
+    /// Assess or test a state tree (used internally by `saltern assess` and `saltern state test`)
     #[command(hide = true)]
     Tree(tree::TreeArgs),
-    /// Prints the fingerprint of this minion's key, to compare with what `saltern key list` shows.
+    /// Print the fingerprint of this minion's key
+    ///
+    /// Compare it with the output of `saltern key show` before you accept the key. If the minion
+    /// has no key yet, this command generates one.
+    #[command(after_help = "Example:\n  saltern-minion fingerprint")]
     Fingerprint {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Runs one job that is read from standard input. For internal use by the minion.
+    /// Run one job that is read from standard input (used internally by the minion)
     #[command(hide = true)]
     Supervise {
-        /// The data directory.
+        /// The minion's data directory
         #[arg(long)]
         data_dir: PathBuf,
     },
@@ -93,22 +120,23 @@ enum Command {
 #[derive(Debug, Clone, Default, Args)]
 struct SettingsArgs {
     /// The configuration file [default: /etc/saltern/minion.yaml, if it exists]
-    #[arg(short, long, env = "SALTERN_MINION_CONFIG")]
+    #[arg(short, long, value_name = "FILE", env = "SALTERN_MINION_CONFIG")]
     config: Option<PathBuf>,
-    /// The minion's id [default: the id of the last run, else the host name]
+    /// The minion's id [default: the id saved in the data directory, or else the host name]
     #[arg(long)]
     id: Option<String>,
-    /// The masters as HOST or HOST:PORT, separated by commas
-    #[arg(long, value_delimiter = ',')]
+    /// The addresses of masters, separated by commas. The default port is 4506
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
     master: Vec<String>,
-    /// The SHA-256 fingerprint of the cluster CA's public key
-    #[arg(long)]
+    /// The fingerprint of the cluster's CA, as shown by `saltern cluster status`
+    #[arg(long, value_name = "HEX")]
     ca_fingerprint: Option<String>,
-    /// The directory for the minion's key, job journal and unsent returns
-    #[arg(long)]
+    /// The directory for the minion's key, job records and unsent results
+    /// [default: /var/lib/saltern/minion]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// The log level (error, warn, info, debug or trace), or a `tracing` filter
-    #[arg(short, long)]
+    /// The log level (error, warn, info, debug or trace), or a filter such as saltern_minion=debug
+    #[arg(short, long, value_name = "LEVEL")]
     log_level: Option<String>,
 }
 
@@ -212,7 +240,8 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
 
     let filter = EnvFilter::try_new(level).map_err(|error| {
         MinionCliError::config(format!(
-            "log_level {level:?} is neither a level nor a filter: {error}"
+            "invalid log_level {level:?}: {error}; use error, warn, info, debug, trace or a \
+             filter such as saltern_minion=debug"
         ))
     })?;
 
@@ -223,7 +252,7 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
         "json" => subscriber.json().flatten_event(true).with_span_list(false).init(),
         other => {
             return Err(MinionCliError::config(format!(
-                "log_format {other:?} is neither text nor json"
+                "invalid log_format {other:?}; use text or json"
             )));
         }
     }
@@ -254,7 +283,8 @@ fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let id = saved_id.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
         let line = format!(
-            "{id} is the default name of an unnamed host: give this host a name, or set `id`"
+            "cannot use {id} as the minion id, because it is the default name of an unnamed host; \
+             set the host name, or set `id` in the minion's configuration"
         );
 
         // The host may get its name later during boot, so let systemd try again.
@@ -325,7 +355,7 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         env!("CARGO_PKG_VERSION")
     );
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-        tracing::debug!(%error, "systemd was not told");
+        tracing::debug!(%error, "cannot notify systemd that the minion is ready");
     }
 
     // Until a stop signal arrives, relay local calls to the masters and feed the watchdog.
@@ -337,7 +367,8 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         // manager restarts it.
         () = agent.ended() => {
             return Err(MinionCliError {
-                message: "the agent's loop ended with an internal error".into(),
+                message: "the minion's main loop stopped with an internal error; this is a bug, \
+                          restart the minion".into(),
                 code: EXIT_SOFTWARE,
             });
         }

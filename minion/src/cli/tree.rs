@@ -103,7 +103,7 @@ impl TreeArgs {
         let minions = match &self.grains {
             Some(path) => {
                 read_minion_grains(path, &context.grains).map_err(|reason| MinionCliError {
-                    message: format!("{}: {reason}", path.display()),
+                    message: format!("cannot use the grains file {}: {reason}", path.display()),
                     code: EXIT_USAGE,
                 })?
             }
@@ -135,7 +135,8 @@ impl TreeArgs {
     ) -> Result<Vec<TestCase>, MinionCliError> {
         if self.task == TreeTask::TestHere && settings.salt.shadow {
             return Err(MinionCliError::config(
-                "--here would change a host whose minion has `shadow: true`: leave it out",
+                "cannot use --here: it would change this host, whose minion has `shadow: true`; \
+                 run the tests without --here",
             ));
         }
 
@@ -148,7 +149,7 @@ impl TreeArgs {
             cases.push(test_case_from(
                 sls,
                 "has a test file",
-                Err("no *.test.yaml stands beside this SLS".into()),
+                Err("no *.test.yaml file found next to this SLS".into()),
             ));
         }
 
@@ -158,12 +159,15 @@ impl TreeArgs {
             files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path)))
         {
             cases.extend(match engine.test_file(BASE, path) {
-                Err(error) => vec![test_case_from(path, "is a test", Err(error.to_string()))],
+                Err(error) => {
+                    vec![test_case_from(path, "is a valid test file", Err(error.to_string()))]
+                }
                 Ok(test) if self.task == TreeTask::TestThrowaway && test.needs_host() => {
                     self.test_on_throwaway_root(&sls_of(path), scratch).map_err(|reason| {
                         MinionCliError::other(format!(
-                            "no throwaway root: {reason}; \
-                             it needs root and overlayfs: see --render-only and --here"
+                            "cannot create a temporary root file system for the test: {reason}; \
+                             run as root on a host with overlayfs, or pass --render-only or \
+                             --here"
                         ))
                     })?
                 }
@@ -233,9 +237,12 @@ fn read_minion_grains(path: &Path, host_grains: &Map) -> Result<Map, String> {
     let document = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
 
     let merge_grains = |(id, grains): (&String, &Value)| {
-        let grains = grains
-            .as_object()
-            .ok_or_else(|| format!("'{id}' is no minion with a mapping of grains: remove it"))?;
+        let grains = grains.as_object().ok_or_else(|| {
+            format!(
+                "the entry of minion '{id}' is not a mapping of grains; fix or \
+                                 remove it"
+            )
+        })?;
         Ok((
             id.clone(),
             host_grains
@@ -249,7 +256,7 @@ fn read_minion_grains(path: &Path, host_grains: &Map) -> Result<Map, String> {
 
     let document = document.as_object().filter(|minions| !minions.is_empty());
     document
-        .ok_or("it names no minion: write `ID: {GRAIN: VALUE}` for each")?
+        .ok_or("it lists no minions; write `ID: {GRAIN: VALUE}` for each minion")?
         .iter()
         .map(merge_grains)
         .collect()

@@ -36,14 +36,14 @@ pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
 /// Formats the minion's status as one line for `systemctl status`.
 fn status_line(status: &Status) -> String {
     let connection = match (&status.attached, status.key_status) {
-        (None, _) => "looking for a master".to_owned(),
+        (None, _) => "connecting to a master".to_owned(),
         (Some(master), Some(KeyStatus::Accepted { .. })) => {
-            format!("works through {}", master.name)
+            format!("connected to {}", master.name)
         }
         (Some(master), _) => format!(
-            "at {}, its key is not accepted; fingerprint {}",
+            "connected to {}, but the minion's key is not accepted (fingerprint {})",
             master.name, status.fingerprint
         ),
     };
-    format!("{connection}; {} jobs running, {} results to be sent", status.running, status.waiting)
+    format!("{connection}; running jobs: {}, unsent results: {}", status.running, status.waiting)
 }

@@ -126,12 +126,12 @@ impl MineFunction {
         let kind = match kind {
             None | Some(Value::Null) => TargetKind::Glob,
             Some(named) => named.as_str().and_then(TargetKind::from_name).ok_or_else(|| {
-                format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound")
+                format!("invalid {ALLOW_KIND} {named}; use glob, pcre, list, grain or compound")
             })?,
         };
 
         let Value::String(expression) = expression else {
-            return Err(format!("{ALLOW} {expression} is no target"));
+            return Err(format!("{ALLOW} must be a target such as 'web-*', not {expression}"));
         };
 
         let readers = Target { kind, expression };

@@ -12,7 +12,13 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
     let defaults = saltern_bridge::Settings::default();
     let at_least = |key, value: u64, minimum| {
         if value < minimum {
-            Err((key, format!("{value} is too little for Python: give at least {minimum}")))
+            Err((
+                key,
+                format!(
+                    "{value} is too low for the Salt bridge's Python process; use at \
+                               least {minimum}"
+                ),
+            ))
         } else {
             Ok(value)
         }

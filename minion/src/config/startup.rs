@@ -29,11 +29,19 @@ impl StartupSettings {
         let autosign_grains = list(&keys.autosign_grains);
         let sls_names = list(&keys.sls_list);
         if autosign_grains.len() >= PROOFS_MAX {
-            return Err(("autosign_grains", format!("name fewer than {PROOFS_MAX} grains")));
+            return Err((
+                "autosign_grains",
+                format!("too many grains; list fewer than {PROOFS_MAX}"),
+            ));
         }
 
         let malformed_token = || {
-            ("enrolment_token", "it is sle_ and 64 hexadecimal digits; copy it whole".to_owned())
+            (
+                "enrolment_token",
+                "expected sle_ followed by 64 hexadecimal digits; copy the \
+                                 complete token that `saltern enrolment token` printed"
+                    .to_owned(),
+            )
         };
         let token = keys
             .enrolment_token
@@ -48,7 +56,10 @@ impl StartupSettings {
             (other, _) => {
                 return Err((
                     "startup_states",
-                    format!("{other:?}: use highstate, sls with sls_list, or top with top_file"),
+                    format!(
+                        "{other:?} is unknown or incomplete; use highstate, sls together with \
+                             sls_list, or top together with top_file"
+                    ),
                 ));
             }
         };

@@ -16,7 +16,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         None | Some("remote") => false,
         Some("local") => true,
         Some(other) => {
-            return Err(("file_client", format!("{other:?} is neither local nor remote")));
+            return Err(("file_client", format!("expected local or remote, not {other:?}")));
         }
     };
 
@@ -96,6 +96,8 @@ fn parse_environment_roots(
 ) -> Result<(String, Vec<PathBuf>), String> {
     match Vec::<PathBuf>::deserialize(value) {
         Ok(dirs) if dirs.iter().all(|dir| dir.is_absolute()) => Ok((name.clone(), dirs)),
-        Ok(_) | Err(_) => Err(format!("{name}: {value} is not a list of absolute paths")),
+        Ok(_) | Err(_) => {
+            Err(format!("environment {name} must be a list of absolute paths, not {value}"))
+        }
     }
 }

@@ -81,25 +81,28 @@ pub enum IgnoreReason {
     #[error("this minion's key is not accepted")]
     NotAccepted,
     /// The job targets only other minions.
-    #[error("it is for other minions")]
+    #[error("the job targets other minions")]
     ForOthers,
     /// The deadline for accepting the job has passed.
-    #[error("its time to be accepted is over")]
+    #[error("the job expired before this minion received it")]
     Expired,
     /// The job was offered to this minion before.
-    #[error("it was offered before")]
+    #[error("this minion has already received the job")]
     AlreadyOffered,
     /// The job is older than the journal's records, so the minion cannot tell whether it already
     /// ran.
-    #[error("it is too old to tell whether it ran here before")]
+    #[error("the job is too old for this minion to know whether it has already run it")]
     TooOld,
     /// The job journal was damaged, so it is unknown which jobs have run. Only jobs created after
     /// the damage are safe to start, and to recognize them the minion needs the cluster time from a
     /// master's next keepalive.
-    #[error("the journal was damaged, and no keepalive has said what time it is")]
+    #[error(
+        "the record of which jobs have run is corrupt, and the minion needs a master's next \
+             keepalive before it can run jobs safely"
+    )]
     JournalLost,
     /// Too many pure jobs (jobs without side effects) are running. The field is their number.
-    #[error("{0} jobs run at this moment; it will be offered again")]
+    #[error("too many jobs are running ({0}); the master will send the job again")]
     Busy(usize),
 }
 
@@ -344,9 +347,14 @@ impl Rules {
                     actions.push(Action::Claim(*jid));
                     continue;
                 }
-                Entry::Accepted { jid, expires, .. } | Entry::Claimed { jid, expires, .. } => {
-                    (*jid, *expires, format!("its journal cannot be written: {cause}"))
-                }
+                Entry::Accepted { jid, expires, .. } | Entry::Claimed { jid, expires, .. } => (
+                    *jid,
+                    *expires,
+                    format!(
+                        "cannot record the job in the minion's data directory: {cause}; \
+                                 check the directory's free space and permissions"
+                    ),
+                ),
                 Entry::Refused { jid, expires, reason } => (*jid, *expires, reason.clone()),
                 Entry::Settled { .. } | Entry::Floor { .. } | Entry::Lost => continue,
             };
@@ -411,8 +419,9 @@ pub fn refused_outcome(reason: &str) -> Outcome {
 /// Builds the outcome of a job that was accepted but lost in a crash before it had a result.
 pub fn interrupted_outcome(function: &str) -> Outcome {
     let text = format!(
-        "{function} was accepted and a crash took it before it had a result. It was not run again; \
-         what it had done by then, it did."
+        "{function} was interrupted by a crash on the minion before it returned a result. It may \
+         have made some of its changes and was not restarted; check the host before you run it \
+         again."
     );
 
     Outcome {

@@ -33,7 +33,8 @@ impl Rules {
         let startable = match verdict {
             SlotVerdict::Confirmed(signed) => self.check_confirmed(jid, signed),
             SlotVerdict::Killed => {
-                Err("it was killed while the minion waited for its slot".to_owned())
+                Err("it was killed while this minion was waiting for its slot in the batch"
+                    .to_owned())
             }
             SlotVerdict::Denied => {
                 let entry = Entry::Settled { jid };
@@ -67,7 +68,8 @@ impl Rules {
         let is_for_me = self.ordinal.is_some_and(|ordinal| job.is_for(ordinal));
         if job.jid != jid || !is_for_me {
             return Err(format!(
-                "the master confirmed the slot with job {}, which this minion did not claim",
+                "the master confirmed the batch slot for job {}, which this minion did not \
+                 request; this is a bug",
                 job.jid
             ));
         }

@@ -33,8 +33,8 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
     (settings.shadow && !is_allowed_in_shadow(call)).then(|| {
         format!(
-            "this minion only looks, and {} may change its host: run state.shadow, or set `shadow: \
-             false`",
+            "cannot run {}: it could change the host, and this minion is in read-only shadow \
+             mode; run state.shadow instead, or set `shadow: false`",
             call.function
         )
     })

@@ -75,7 +75,10 @@ impl KnownSecrets {
     pub fn save_if_new(&self) -> Result<(), String> {
         if self.len() > self.saved_count.load(Ordering::Relaxed) {
             self.save().map_err(|error| {
-                format!("The secrets cannot be noted in the data directory: {error}")
+                format!(
+                    "Cannot save the secrets in the minion's data directory, which is needed \
+                         to mask them in later jobs: {error}"
+                )
             })?;
             self.saved_count.store(self.len(), Ordering::Relaxed);
         }
@@ -148,7 +151,8 @@ impl KnownSecrets {
         plain.and_then(|plain| serde_json::from_slice(&plain).ok()).unwrap_or_else(|| {
             tracing::warn!(
                 path = %path.display(),
-                "does not open with this minion's key: former secrets are not masked"
+                "cannot decrypt the saved secrets with this minion's key; secrets from earlier \
+                 jobs are no longer masked in job output"
             );
             Vec::new()
         })

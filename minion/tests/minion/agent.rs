@@ -518,9 +518,9 @@ async fn unknown_functions_and_wrong_arguments_return_an_error_message() {
 
     for (function, arguments, expect) in [
         ("test.sleep", vec![], "length is missing"),
-        ("cmd.run", vec![json!("ls"), json!({"a": 1})], "cwd has to be a text, not {"),
-        ("mine.get", vec![json!("*")], "fun is missing"),
-        ("grains.setval", vec![json!("id"), json!("x")], "cannot be set"),
+        ("cmd.run", vec![json!("ls"), json!({"a": 1})], "cwd must be a string, not {"),
+        ("mine.get", vec![json!("*")], "missing required argument fun"),
+        ("grains.setval", vec![json!("id"), json!("x")], "cannot set the grain"),
     ] {
         let job = cluster.job(function, arguments);
         master.offer(&job, &master.identity);

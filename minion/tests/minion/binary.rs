@@ -147,7 +147,7 @@ fn functions_return_values_in_salts_format() {
     let (text, code) = call(&["cmd.run"]);
     assert!(
         code == 1
-            && text.to_string().contains("cmd is missing")
+            && text.to_string().contains("missing required argument cmd")
             && text.to_string().contains("cmd.run(cmd, cwd=None")
     );
 
@@ -264,7 +264,9 @@ fn long_output_is_truncated_with_a_note() {
     assert!(text.starts_with("1\n2\n") && text.ends_with("10000"), "{text}");
     assert!(
         text.len() < 2300
-            && text.contains("46849 bytes were cut here: output_bytes_max is 2048 …]\n9797\n"),
+            && text.contains(
+                "46849 bytes of output omitted because output_bytes_max is 2048 …]\n9797\n"
+            ),
         "{text}"
     );
 }

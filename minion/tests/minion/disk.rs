@@ -117,7 +117,7 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         assert_eq!(outcome.kind, OutcomeKind::Refused, "{kind}");
         let message = outcome.value.to_string();
         assert!(
-            message.contains("journal cannot be written") && message.contains(&kind.to_string()),
+            message.contains("cannot record the job") && message.contains(&kind.to_string()),
             "{message}"
         );
         assert!(cluster.outcome(ping.jid).await.success, "pure functions need no journal");

@@ -137,22 +137,25 @@ fn a_wrong_response_is_an_error_rather_than_a_missing_file() {
     let faults: [(Fault, &str); 4] = [
         (
             |_, _| Err("no master answered in time".into()),
-            "cannot be fetched: no master answered in time",
+            "from the masters: no master answered in time",
         ),
-        (|_, parts| parts.pop().map(drop).ok_or_else(String::new), "does not fit the question"),
+        (
+            |_, parts| parts.pop().map(drop).ok_or_else(String::new),
+            "unexpected response to a file request",
+        ),
         (
             |_, parts| {
                 parts[0].size += 1;
                 Ok(())
             },
-            "does not fit the question",
+            "unexpected response to a file request",
         ),
         (
             |_, parts| {
                 parts[0].body[0] ^= 1;
                 Ok(())
             },
-            "the master sent other bytes",
+            "does not match its checksum",
         ),
     ];
 

@@ -198,7 +198,7 @@ async fn a_late_or_second_supervisor_does_not_run_the_job() {
     let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", run_log.display()))]);
     assert!(!executor.is_running(late.jid).expect("the check succeeds"));
     let (success, stderr) = supervise(&late);
-    assert!(!success && stderr.contains("was started before"), "{stderr}");
+    assert!(!success && stderr.contains("was already started on this minion"), "{stderr}");
     assert!(!run_log.exists(), "it was declared interrupted, so it does not run");
 
     // Of two supervisors for the same job, only the first runs it.

@@ -62,7 +62,10 @@ async fn the_pillarenv_of_an_operator_cannot_choose_a_top_file() {
 
     let message = message(fixture.request(Some(&job), Some("dev")).await);
 
-    assert!(message.contains("only a job of an admin can choose it"), "{message}");
+    assert!(
+        message.contains("only a job of an admin can choose the pillar environment"),
+        "{message}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,5 +85,8 @@ async fn a_minion_cannot_use_the_job_of_an_admin_for_another_environment() {
 
     let message = message(fixture.request(Some(&job), Some("dev")).await);
 
-    assert!(message.contains("only a job of an admin can choose it"), "{message}");
+    assert!(
+        message.contains("only a job of an admin can choose the pillar environment"),
+        "{message}"
+    );
 }

@@ -37,7 +37,10 @@ async fn a_minion_loses_a_secret_as_soon_as_it_is_no_longer_a_reader() {
     fixture.set_secret(PASSWORD, "db-*").await;
 
     let message = message(fixture.pillar().await);
-    assert!(message.contains("no secret 'db' is given to this minion"), "{message}");
+    assert!(
+        message.contains("secret 'db' does not exist or is not given to this minion"),
+        "{message}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

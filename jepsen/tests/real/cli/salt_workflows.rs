@@ -57,7 +57,7 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     check_job_ended(shell.check_output(
         &format!("salt minion-1 cmd.run {script} timeout=4"),
         1,
-        &["Timed out", "run on"],
+        &["Timed out", "processes were killed"],
     )?)?;
     let jid = shell.start_job(&format!("minion-1 cmd.run {script}"))?;
     shell.retry("test -s $LAB/daemon")?;
@@ -119,17 +119,13 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
         expect_output(
             "cmd.run id runas=no-such-user",
             1,
-            "is not available: name one that `getent passwd` knows",
+            "is not available; create the user, or specify one that `getent passwd` lists",
         )?;
-        expect_output("cmd.run name='echo id'", 1, "it has no parameter")?;
+        expect_output("cmd.run name='echo id'", 1, "unknown argument")?;
         expect_output("cmd.run id cwd=/nowhere", 1, "/nowhere")?;
-        expect_output("cmd.run id umask=9", 1, "umask has to be octal")?;
-        expect_output("cmd.run id 'env={a.b: c}'", 1, "is no name of a variable")?;
-        expect_output(
-            "cmd.run 'echo \"' python_shell=False",
-            1,
-            "cmd has a quote that is not closed",
-        )?;
+        expect_output("cmd.run id umask=9", 1, "invalid umask")?;
+        expect_output("cmd.run id 'env={a.b: c}'", 1, "invalid environment variable name")?;
+        expect_output("cmd.run 'echo \"' python_shell=False", 1, "cmd contains an unclosed quote")?;
 
         // `runas` works only if the test runs as root.
         let (code, expected) = if rustix::process::geteuid().is_root() {

@@ -102,7 +102,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     eventually(async || {
         let minion_log = std::fs::read_to_string(cut_off.log())?;
         ensure!(
-            minion_log.contains("did not start a batched job"),
+            minion_log.contains("batched job not started"),
             "the first host's claim was not denied"
         );
         Ok(())

@@ -392,7 +392,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.check_output(
         "saltern secret delete b --yes; ! salt minion-1 state.apply run",
         0,
-        &["all.sls:1: no secret 'b'"],
+        &["all.sls:1: secret 'b' does not exist"],
     )?;
 
     // A practice restore has no root key, so it cannot decrypt the secrets.

@@ -65,7 +65,7 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
 
     // A directory in place of the minion's temporary file keeps it from recording the plan.
     run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.new")?;
-    expect_output(&apply, 1, &["this minion cannot record the plan"])?;
+    expect_output(&apply, 1, &["cannot record the plan in the minion's data directory"])?;
     run("test ! -e host/log; rmdir minion-1/data/states.applied.new")?;
     run(&apply)?;
     assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
@@ -78,7 +78,7 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     expect_output(
         &apply,
         1,
-        &["refused: file.recurse", "asks for something else than in the plan"],
+        &["refused: file.recurse", "a template's output) have changed since the plan was made"],
     )?;
     assert_eq!(
         run("cat host/{port,notes,log,password,site/upload} | xargs")?,

@@ -220,7 +220,7 @@ async fn systemd_is_notified(test_cluster: &mut RealCluster) -> anyhow::Result<(
     expect_notifications(&sockets[0], &startup_messages, &["leads in term", "follows master"])
         .await
         .context("the master")?;
-    expect_notifications(&sockets[1], &startup_messages, &["works through master-"])
+    expect_notifications(&sockets[1], &startup_messages, &["connected to master-"])
         .await
         .context("the minion")?;
     a_freeze_extends_the_watchdog(test_cluster, &sockets[0]).await.context("a drill")?;

@@ -48,7 +48,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     // reserved space, so a job can free the disk.
     for command in ["head -c 4M /dev/zero > fill", "touch fill{1..200}"] {
         break_disk(command)?;
-        wait_for_trouble("run on its reserve")?;
+        wait_for_trouble("run on reserved space")?;
         shell.check_output(
             "saltern doctor --no-local",
             1,
@@ -67,7 +67,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     break_disk("head -c 4M /dev/zero > fill")?;
     let jid = shell.start_job("minion-1 cmd.run 'seq 1 100000'")?;
     shell.retry(&format!(
-        "saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"
+        "saltern job why {jid} | grep 'delivered, cannot write to the minion.s data directory'"
     ))?;
     shell.run(&format!("salt minion-1 cmd.run 'rm {data}/fill'"))?;
     shell.retry(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
@@ -118,7 +118,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config}"),
         75,
-        &["give this host a name, or set `id`"],
+        &["set the host name, or set `id`"],
     )?;
     shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config} --id localhost"),

@@ -145,7 +145,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
     for minion in &test_cluster.cluster.fleet.minions {
         let log = std::fs::read_to_string(minion.dir.join("log"))?;
         ensure!(
-            !log.contains("another outcome of this job was committed"),
+            !log.contains("already have a different result of this job"),
             "{} sent two outcomes:\n{log}",
             minion.id
         );

@@ -126,7 +126,7 @@ async fn check_failover(test_cluster: &mut RealCluster, fault: Fault) -> anyhow:
         Fault::Frozen => {
             let notified = test_cluster.cluster.fleet.minions.iter().filter(|minion| {
                 let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
-                log.contains("other masters report this master as down")
+                log.contains("other masters report the current master as down")
             });
             let notified = notified.count();
             println!("{notified} minions were told by others");

@@ -225,7 +225,7 @@ impl PlanScenario {
             &format!(
                 "refused: file.managed /hidden (shop.sls:4)\n  on minion-3\n    {HOST_CHANGED}"
             ),
-            "on minion-3\n    Refused: the state asks for something else than in the plan",
+            "on minion-3\n    Refused: the state's inputs (grains, secrets, mine data",
             "no state ran: minion-5\n    Refused: the plan has no states for this minion",
             "no answer: minion-4",
         ];
@@ -238,7 +238,7 @@ impl PlanScenario {
         self.check_output(
             &format!("saltern apply {plan} 'minion-[12]'"),
             1,
-            &["has applied a part of this plan", "1 unchanged"],
+            &["has already applied part of this plan", "1 unchanged"],
         )?;
         self.check_file_contents("shop.conf", "two mine two two one")?;
         self.check_file_contents("hidden", "two two mine two one")?;
@@ -261,7 +261,7 @@ impl PlanScenario {
         self.check_output(
             &format!("saltern apply {plan}"),
             1,
-            &["the tree now gives this minion other states"],
+            &["this minion's list of states has changed"],
         )
         .map(drop)
     }
@@ -298,7 +298,7 @@ impl PlanScenario {
         self.check_output(
             &format!("saltern apply {plan}"),
             1,
-            &["the plan shows no change here", HOST_CHANGED],
+            &["a change that is not in the plan", HOST_CHANGED],
         )?;
         self.run("cd minion-1 && test -e default-site && grep theirs colour && grep ours new")?;
         self.plan("minion-1 surprise", 0, &["runs every time: cmd.run", "intended: file.absent"])
@@ -376,9 +376,10 @@ impl PlanScenario {
             self.check_output(&format!("saltern {line}"), code, &[message])?;
         }
 
-        for (setting, message) in
-            [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")]
-        {
+        for (setting, message) in [
+            ("ENROLMENT_TOKEN", "expected sle_ followed by 64"),
+            ("STARTUP_STATES", "sls together with sls_list"),
+        ] {
             self.check_output(
                 &format!(
                     "! SALTERN_MINION_{setting}=sls saltern-minion run -c minion-1/minion.yaml"

@@ -45,7 +45,8 @@ impl<'a> Source<'a> {
                 let (path, saltenv) = rest.split_once("?saltenv=").unwrap_or((rest, saltenv));
                 if path.split('/').any(|part| part == "..") {
                     return Err(ArgumentError(format!(
-                        "{url} may lead out of the file root: write it without `..`"
+                        "invalid source {url}: the path could lead outside the file root; write \
+                         it without `..`"
                     )));
                 }
                 Ok(Self::Tree { saltenv, path: path.trim_matches('/') })
@@ -55,7 +56,7 @@ impl<'a> Source<'a> {
                 Ok(Self::Remote)
             }
             _ => Err(ArgumentError(format!(
-                "{:?} is no source: use salt://, https://, http://, ftp:// or an absolute path",
+                "invalid source {:?}; use salt://, https://, http://, ftp:// or an absolute path",
                 without_password(url)
             ))),
         }

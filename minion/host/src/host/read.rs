@@ -81,7 +81,7 @@ impl Host {
     /// this user does not own.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
         let metadata =
-            self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
+            self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("access", &path))?;
         Ok(metadata.filter(|metadata| metadata.is_dir() || !names_directory(path.as_ref())))
     }
 
@@ -94,7 +94,7 @@ impl Host {
         &self,
         path: impl AsRef<Path>,
     ) -> Result<Option<Metadata>, FunctionError> {
-        self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("look at", path))
+        self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("access", path))
     }
 
     /// Returns the type of the file that `path` leads to, or `None` if there is no such file.
@@ -135,7 +135,7 @@ impl Host {
     pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
             Err(error) if UnsafePathError::is_cause_of(&error) => {
-                Err(cannot("look at", path)(error))
+                Err(cannot("access", path)(error))
             }
             Ok(_) | Err(_) => Ok(()),
         }
@@ -165,7 +165,7 @@ impl Host {
     ///
     /// Fails if the file does not exist, cannot be opened safely, or is not a regular file.
     pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, FunctionError> {
-        self.open(&path)?.ok_or("there is no such file").map_err(cannot("read", path))
+        self.open(&path)?.ok_or("file not found").map_err(cannot("read", path))
     }
 
     /// Returns the content of a file, or `None` if there is no such file.
@@ -253,7 +253,7 @@ impl Host {
             match self.resolver().handle(&path, LastLink::Keep) {
                 Ok(_) => existing.push(path),
                 Err(error) if UnsafePathError::is_cause_of(&error) => {
-                    return Err(cannot("look at", path)(error));
+                    return Err(cannot("access", path)(error));
                 }
                 Err(_) => {}
             }
@@ -288,18 +288,14 @@ fn names_directory(path: &Path) -> bool {
 /// Opens the file at `location` for reading. Fails if it is not a regular file.
 pub(super) fn open_regular(location: &ResolvedPath<'_>) -> io::Result<File> {
     let file = location.open(OFlags::RDONLY)?;
-    if file.metadata()?.is_file() {
-        Ok(file)
-    } else {
-        Err(io::Error::other("it is no regular file"))
-    }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
 }
 
 /// Reads all of `file` into memory. Fails if it is larger than [`IN_MEMORY_BYTES_MAX`].
 pub(super) fn read_all(file: File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > IN_MEMORY_BYTES_MAX {
         return Err(io::Error::other(format!(
-            "it is larger than {} MiB",
+            "the file exceeds the limit of {} MiB",
             IN_MEMORY_BYTES_MAX >> 20
         )));
     }

@@ -74,7 +74,7 @@ impl NoTree {
     /// Returns the error for a request that needs a state tree.
     fn unavailable(what: &str) -> FunctionError {
         FunctionError::Failed(format!(
-            "{what} needs a state tree, and this call has none: use it in a state"
+            "{what} needs a state tree, which this call does not have; use it in a state instead"
         ))
     }
 }

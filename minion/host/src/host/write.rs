@@ -140,7 +140,7 @@ impl HostMut {
         match self.symlink_metadata(&path)? {
             None => Ok(()),
             Some(metadata) if metadata.is_dir() && self.resolve(&path) == Path::new("/") => {
-                Err(cannot("remove", path)("it is the root directory"))
+                Err(cannot("remove", path)("removing the root directory is not allowed"))
             }
             Some(_) => self.change_at("remove", &path, ResolvedPath::remove_all),
         }
@@ -169,7 +169,7 @@ impl HostMut {
 
         let missing: Vec<&Path> = path.ancestors().take_while(|dir| !self.is_dir(dir)).collect();
         for dir in missing.into_iter().rev().filter(|dir| !self.is_dir(dir)) {
-            self.change_at("make the directory", dir, |location| {
+            self.change_at("create directory", dir, |location| {
                 location.create_directory()?;
                 let created = location.open(OFlags::PATH | OFlags::DIRECTORY)?;
 
@@ -194,7 +194,7 @@ impl HostMut {
     ) -> Result<(), FunctionError> {
         let old = self.symlink_metadata(path)?.filter(|old| !old.is_symlink());
         if old.as_ref().is_some_and(|old| !old.is_file()) {
-            return Err(cannot("write", path)("it is no regular file"));
+            return Err(cannot("write", path)("not a regular file"));
         }
 
         let permissions = permissions.inherit_from(
@@ -245,7 +245,7 @@ impl HostMut {
     ///
     /// Fails if the link cannot be created.
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), FunctionError> {
-        self.change_at("make the link", path, |location| {
+        self.change_at("create symbolic link", path, |location| {
             let temporary = temporary_sibling(location)?;
             temporary.location.create_symlink(target)?;
             temporary.persist(location)
@@ -262,7 +262,7 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.change_at("set owner and mode of", path, |location| {
+        self.change_at("set the owner and mode of", path, |location| {
             permissions.apply(&location.handle()?)
         })
     }
@@ -277,7 +277,7 @@ impl HostMut {
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.change_below("set owner and mode of", dir, path, |location| {
+        self.change_below("set the owner and mode of", dir, path, |location| {
             permissions.apply(&location.handle()?)
         })
     }
@@ -317,7 +317,7 @@ impl HostMut {
             for component in relative.components() {
                 let Component::Normal(name) = component else {
                     return Err(io::Error::other(format!(
-                        "it may lie outside of {}",
+                        "the path could lead outside {}",
                         dir.display()
                     )));
                 };

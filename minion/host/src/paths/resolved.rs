@@ -256,7 +256,7 @@ impl<'a> ResolvedPath<'a> {
         }
 
         Err(UnsafePathError::error(format!(
-            "{:?} is a hard link to a file of {}, in a directory that another user can write. \
+            "{:?} is a hard link to a file of {}, in a directory that another user can write to. \
              Remove the link, or set the sysctl fs.protected_hardlinks to 1",
             self.path,
             self.resolver.describe_user(opened.uid()),

@@ -45,7 +45,10 @@ impl<'a> TemporaryName<'a> {
             .keep()?;
         match path.strip_prefix("/") {
             Ok(name) if !suffix.contains('/') => Ok(name.into()),
-            _ => Err(io::Error::other(format!("the suffix {suffix:?} contains a slash"))),
+            _ => Err(io::Error::other(format!(
+                "invalid suffix {suffix:?} for a temporary file: it must not \
+                                 contain a slash"
+            ))),
         }
     }
 
@@ -82,8 +85,11 @@ impl TemporaryFile {
         owner: Option<u32>,
     ) -> io::Result<(Self, File)> {
         let for_reader = Resolver::machine().trusting(reader);
-        for_reader
-            .require_private(directory, "Choose another directory, or set runas to that user")?;
+        for_reader.require_private(
+            directory,
+            "That is unsafe for a temporary file; choose another directory, \
+                                 or set runas to that user",
+        )?;
         let mut parent = Resolver::machine().locate(directory, LastLink::Follow)?;
 
         // In a sticky directory, the owner of a file can replace it. If that owner will be

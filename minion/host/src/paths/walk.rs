@@ -283,9 +283,9 @@ impl<'a> Walk<'a> {
         match &self.first_user_link {
             Some(first) if self.is_on_file_system(PROC_SUPER_MAGIC) => {
                 Err(UnsafePathError::error(format!(
-                    "{first:?} is a symbolic link that another user controls, \
-                 and it leads through the kernel's link {:?}. \
-                 Remove the link, or use the path of its target",
+                    "{first:?} is a symbolic link that another user controls, and it is unsafe to \
+                     follow it through the /proc link {:?}. Remove the link, or use the path of \
+                     its target",
                     self.path().join(&link.name),
                 )))
             }
@@ -323,7 +323,7 @@ impl<'a> Walk<'a> {
     fn check_link_target(&mut self, link: UserLink) -> io::Result<()> {
         let target_owner = self.current().metadata.uid();
         for (controller, relation) in
-            [(link.owner, "that belongs to"), (link.directory_owner, "in a directory of")]
+            [(link.owner, "that belongs to"), (link.directory_owner, "in a directory owned by")]
         {
             if let Some(uid) = controller.filter(|uid| *uid != target_owner) {
                 return Err(UnsafePathError::error(format!(

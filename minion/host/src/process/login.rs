@@ -67,7 +67,8 @@ impl Login {
             (Some(user), _) => user,
             (None, Some(name)) => {
                 return Err(FunctionError::Failed(format!(
-                    "User '{name}' is not available: name one that `getent passwd` knows"
+                    "User '{name}' is not available; create the user, or specify one that `getent \
+                     passwd` lists"
                 )));
             }
             // Containers often run under a UID that has no name.
@@ -102,13 +103,13 @@ impl Login {
         let mask = program.umask.as_deref().unwrap_or("022");
         let umask = u32::from_str_radix(mask, 8).ok().filter(|bits| *bits <= 0o777);
         let umask = umask.ok_or_else(|| {
-            ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}"))
+            ArgumentError(format!("invalid umask {mask:?}; use an octal number such as 027"))
         })?;
 
         let requested_env = program.env.clone();
         if let Some((name, _)) = requested_env.iter().find(|(name, _)| !is_variable_name(name)) {
             return Err(ArgumentError(format!(
-                "{name:?} is no name of a variable: use letters, digits and _"
+                "invalid environment variable name {name:?}; use only letters, digits and _"
             ))
             .into());
         }

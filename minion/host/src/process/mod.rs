@@ -42,9 +42,9 @@ pub async fn run(context: &Context, program: &Program) -> Result<ProgramOutput, 
     let (reader, stdout) = open_pipe(&login)?;
     let mut readers = vec![reader];
     let stderr = if program.merges_output {
-        stdout
-            .try_clone()
-            .map_err(|error| FunctionError::Failed(format!("no pipe for the command: {error}")))?
+        stdout.try_clone().map_err(|error| {
+            FunctionError::Failed(format!("cannot create a pipe for the command's output: {error}"))
+        })?
     } else {
         let (reader, stderr) = open_pipe(&login)?;
         readers.push(reader);
@@ -168,8 +168,11 @@ async fn execute(
         }
     };
 
-    let status = status
-        .map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
+    let status = status.map_err(|error| {
+        FunctionError::Failed(format!(
+            "cannot get the exit status of the command (pid {pid}): {error}"
+        ))
+    })?;
 
     // The program has finished, so disarm the guard. Only a timeout kills the remaining processes.
     group.0 = None;
@@ -225,8 +228,9 @@ async fn write_stdin(stdin: Option<ChildStdin>, text: Option<&str>) {
 /// Creates a pipe for a command's output. Returns the read end for the minion and the write end for
 /// the command.
 fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), FunctionError> {
-    let failed =
-        |error: std::io::Error| FunctionError::Failed(format!("no pipe for the command: {error}"));
+    let failed = |error: std::io::Error| {
+        FunctionError::Failed(format!("cannot create a pipe for the command's output: {error}"))
+    };
     let (reader, writer) = std::io::pipe().map_err(failed)?;
     // Give the pipe to the command's user, because only its owner can reopen it, as `>/dev/stderr`
     // does. If the minion lacks the permission for this, it cannot switch users either.

@@ -56,7 +56,7 @@ impl OutputBuffer {
             let start =
                 if_short(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
             format!(
-                "{}\n[… {} bytes were cut here: output_bytes_max is {} …]\n{}",
+                "{}\n[… {} bytes of output omitted because output_bytes_max is {} …]\n{}",
                 String::from_utf8_lossy(&self.head[..end]),
                 self.dropped + (self.head.len() - end + start) as u64,
                 self.limit,
@@ -89,7 +89,7 @@ mod tests {
             let mut output = OutputBuffer::new(100);
             all.chunks(chunk_len).for_each(|chunk| output.feed(chunk));
             let text = output.into_text();
-            assert!(text.contains("900 bytes were cut") && text.contains("100"), "{text}");
+            assert!(text.contains("900 bytes of output omitted") && text.contains("100"), "{text}");
             assert!(text.starts_with(&String::from_utf8_lossy(&all[..50]).into_owned()));
             assert!(text.ends_with(&String::from_utf8_lossy(&all[950..]).into_owned()));
         }

@@ -169,7 +169,7 @@ impl ProgramOutput {
         let output = match output.char_indices().nth_back(QUOTED_CHARS_MAX) {
             Some((at, _)) => output[at..]
                 .split_once('\n')
-                .map_or("(its last line is too long to quote)", |(_, rest)| rest),
+                .map_or("(the last line of output is too long to show)", |(_, rest)| rest),
             None => output,
         };
 
@@ -180,7 +180,7 @@ impl ProgramOutput {
         }
 
         // A shell exits with 127 if the program does not exist.
-        let remedy = if self.retcode == 127 { ": install it" } else { "" };
+        let remedy = if self.retcode == 127 { "; check that the program is installed" } else { "" };
         Err(FunctionError::Failed(format!(
             "{} failed with exit code {}: {output}{remedy}",
             self.program, self.retcode
@@ -220,6 +220,6 @@ mod tests {
         assert!(
             error_message(format!("a secret\n{long}")).ends_with(&format!("exit code 1: {long}"))
         );
-        assert!(error_message(format!("a secret{long}")).ends_with("too long to quote)"));
+        assert!(error_message(format!("a secret{long}")).ends_with("too long to show)"));
     }
 }

@@ -54,7 +54,8 @@ impl Regex {
                 .map(|(_, _, bit, _)| *bit);
             let unknown = || {
                 ArgumentError(format!(
-                    "{flag} is no flag: use IGNORECASE, MULTILINE, DOTALL or VERBOSE"
+                    "invalid regular expression flag {flag}; use IGNORECASE, MULTILINE, DOTALL or \
+                     VERBOSE"
                 ))
             };
             bits |= flag.as_u64().or(named).ok_or_else(unknown)?;
@@ -70,7 +71,7 @@ impl Regex {
             .backtrack_limit(BACKTRACKS_MAX)
             .build();
         built.map(Self).map_err(|error| {
-            ArgumentError(format!("{pattern:?} is no regular expression: {error}"))
+            ArgumentError(format!("invalid regular expression {pattern:?}: {error}"))
         })
     }
 
@@ -122,8 +123,8 @@ impl Regex {
 
             replaced += &self.expand(replacement, &groups).ok_or_else(|| {
                 ArgumentError(format!(
-                    "{replacement:?} has an unknown escape or group: double the backslash, \
-                     or set backslash_literal"
+                    "replacement {replacement:?} contains an unknown escape or group; double the \
+                     backslash, or set backslash_literal"
                 ))
             })?;
 
@@ -147,7 +148,8 @@ impl Regex {
         let found = self.0.captures_from_pos(text, from);
         found.map_err(|error| {
             FunctionError::Failed(format!(
-                "The search for {:?} gave up: {error}; simplify the pattern",
+                "Cannot finish searching for the regular expression {:?}: {error}; simplify the \
+                 pattern",
                 self.0.as_str()
             ))
         })

@@ -132,7 +132,8 @@ impl ContentSource {
 
         let checksum = checksum.ok_or_else(|| {
             ArgumentError(format!(
-                "source_hash {} gives no hash: write sha256=DIGITS, or the URL of a list of hashes",
+                "no hash found in source_hash {}; specify sha256=DIGITS, or the URL of a checksum \
+                 file that lists the source",
                 without_password(&source_hash)
             ))
         })?;
@@ -275,7 +276,8 @@ impl ContentSource {
         if !is_verified {
             let url = without_password(&self.url);
             return Err(FunctionError::Failed(format!(
-                "The {argument} of {url} is no good signature by the keys that are asked for: {}",
+                "Cannot verify the {argument} of {url}: it is not a valid signature by the \
+                 required keys: {}",
                 output.stderr
             )));
         }

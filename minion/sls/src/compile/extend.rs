@@ -33,8 +33,8 @@ impl High {
         let [index] = candidates[..] else {
             let count = candidates.len();
             return Err(extension.location.error(format!(
-                "'{module}: {target}' has to mean one state of this run, and means {count}; \
-                 is an include missing?"
+                "cannot extend '{module}: {target}': expected exactly one matching state, found \
+                 {count}; check the ID, and that its SLS is included"
             )));
         };
 

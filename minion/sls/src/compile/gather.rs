@@ -161,8 +161,10 @@ impl<'a> HighCollector<'a> {
             let (environment, name) =
                 pairs(&item).pop().unwrap_or((origin.environment.as_str().into(), item));
             let sls = resolve_include(&document.path, &python_str(&name)).ok_or_else(|| {
-                location
-                    .error(format!("the relative include '{name}' goes beyond the top of the tree"))
+                location.error(format!(
+                    "the relative include '{name}' goes beyond the top of the tree; \
+                                 use fewer leading dots"
+                ))
             })?;
 
             let selection = SlsSelection {
@@ -200,13 +202,15 @@ impl<'a> HighCollector<'a> {
         let location = document.locate(&[&python_str(id)]);
         match id.as_str() {
             None => {
-                return Err(location.error(format!("the ID {id} is not text: put it in quotes")));
+                return Err(
+                    location.error(format!("the state ID {id} is not a string; put it in quotes"))
+                );
             }
             Some("include") => {}
             Some(id) if id.starts_with("__") => {}
             Some("exclude") => self.high.exclusions.extend(document.list("exclude")?),
             Some("extend") if body.kind() != ValueKind::Map => {
-                return Err(location.error("'extend' has to be a map of IDs"));
+                return Err(location.error("'extend' must be a mapping whose keys are state IDs"));
             }
             Some("extend") => {
                 for (id, body) in pairs(body) {
@@ -219,7 +223,8 @@ impl<'a> HighCollector<'a> {
             Some(id) => {
                 if let Some(other) = self.high.declarations.get(id) {
                     return Err(location.error(format!(
-                        "the ID '{id}' is also declared at {}; IDs have to be unique",
+                        "the ID '{id}' is also declared at {}; rename one of them, because state \
+                         IDs must be unique",
                         other.location
                     )));
                 }
@@ -251,9 +256,10 @@ fn parse_declaration(
         Some(short) if short.contains('.') => vec![(body.clone(), list_of::<Value>([]))],
         None if body.kind() == ValueKind::Map => pairs(body),
         Some(_) | None => {
-            return Err(declaration
-                .location
-                .error(format!("'{id}' is neither module.function nor a map of them")));
+            return Err(declaration.location.error(format!(
+                "invalid state '{id}': expected module.function, or a mapping from \
+                                module.function to a list of arguments"
+            )));
         }
     };
 
@@ -273,7 +279,8 @@ fn parse_declaration(
         let location = document.locate(&[keys, &[&key]].concat());
         if arguments.kind() != ValueKind::Seq {
             return Err(location.error(format!(
-                "the arguments of {key} in '{id}' have to be a list; write [] for none"
+                "the arguments of {key} in '{id}' must be a list; put a dash before each, or \
+                 write [] for none"
             )));
         }
 

@@ -161,15 +161,16 @@ impl StateBody {
         let functions: Vec<&str> = self.items.iter().filter_map(Value::as_str).collect();
         match functions[..] {
             [] => {
-                return Err(self
-                    .location
-                    .error(format!("no function is declared in state '{id}'")));
+                return Err(self.location.error(format!(
+                    "no function is declared in state '{id}'; write module.function, \
+                                 such as pkg.installed"
+                )));
             }
             [_] => {}
             _ => {
                 return Err(self.location.error(format!(
-                    "state '{id}' declares the functions {functions:?}; \
-                     does an argument lack its colon?"
+                    "state '{id}' declares several functions, {functions:?}; check whether an \
+                     argument is missing its colon"
                 )));
             }
         }

@@ -77,7 +77,7 @@ impl StateReference {
             }
             _ => {
                 return Err(location.error(format!(
-                    "the requisite {} is neither 'ID' nor 'module: ID'",
+                    "invalid requisite {}; write 'ID' or 'module: ID'",
                     python_str(item)
                 )));
             }
@@ -85,7 +85,8 @@ impl StateReference {
 
         if let Some((module_only, _)) = module.split_once('.') {
             return Err(location.error(format!(
-                "a requisite names a module, not '{module}': write '{module_only}'"
+                "invalid requisite '{module}': a requisite names only the module, without the \
+                 function; write '{module_only}'"
             )));
         }
 

@@ -76,7 +76,7 @@ impl YamlStyle {
                 "width" => style.width = number.unwrap_or(style.width),
                 _ => {
                     return Err(crate::Error::other(format!(
-                        "the option '{name}' of the YAML serializer is not built in"
+                        "the option '{name}' of the YAML serializer is not supported; remove it"
                     )));
                 }
             }
@@ -119,7 +119,8 @@ pub fn serialize(
                             && options.contains_key("indent") => {}
                     _ => {
                         return Err(crate::Error::other(format!(
-                            "the option '{name}' of the JSON serializer is not built in"
+                            "the option '{name}' of the JSON serializer is not supported; remove \
+                             it"
                         )));
                     }
                 }
@@ -129,7 +130,7 @@ pub fn serialize(
         }
         other => {
             return Err(crate::Error::other(format!(
-                "the serializer '{other}' is not built in; there are {}",
+                "the serializer '{other}' is not built in; the supported serializers are {}",
                 SERIALIZERS.join(" and ")
             )));
         }
@@ -200,7 +201,9 @@ struct YamlWriter<'a> {
 
 impl YamlWriter<'_> {
     fn emit(&mut self, event: Event) -> Result<(), Error> {
-        self.emitter.emit(event).map_err(|cause| template_error(format!("yaml: {cause}")))
+        self.emitter
+            .emit(event)
+            .map_err(|cause| template_error(format!("cannot serialize the value as YAML: {cause}")))
     }
 
     /// Records the lists and maps that occur more than once in `value`. PyYAML gives each of them
@@ -317,7 +320,7 @@ impl YamlWriter<'_> {
                 };
                 self.write_plain(&text)
             }
-            kind => Err(template_error(format!("{kind} has no YAML"))),
+            kind => Err(template_error(format!("cannot serialize a value of type {kind} as YAML"))),
         }
     }
 

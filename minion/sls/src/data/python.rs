@@ -165,7 +165,12 @@ fn write_json(
                     ValueKind::String => python_str(&key),
                     ValueKind::None => "null".into(),
                     ValueKind::Bool | ValueKind::Number => json_dumps(&key, style)?,
-                    kind => return Err(template_error(format!("keys must be text, not {kind}"))),
+                    kind => {
+                        return Err(template_error(format!(
+                            "cannot serialize the value as JSON: keys must be strings, not \
+                                 {kind}"
+                        )));
+                    }
                 };
 
                 out.push_str(&json_string(&key, style.ascii));

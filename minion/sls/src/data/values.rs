@@ -393,7 +393,11 @@ impl Object for List {
                     let position = clamp_index(index.unwrap_or(-1), current.len());
                     (position < current.len()).then(|| current.remove(position))
                 });
-                popped.ok_or_else(|| template_error("pop from an empty list, or beyond its end"))
+                popped.ok_or_else(|| {
+                    template_error(
+                        "cannot pop from the list: it is empty, or the index is out of range",
+                    )
+                })
             }
             "remove" => {
                 let (item,): (Value,) = from_args(args)?;

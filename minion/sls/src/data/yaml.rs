@@ -35,7 +35,7 @@ pub(crate) type KeyLines = HashMap<Vec<String>, usize>;
 
 /// An error in parsing a YAML text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("YAML: {message}, in line {line} of the text")]
+#[error("invalid YAML at line {line} of the text: {message}")]
 pub struct YamlError {
     /// The line of the error, counted from 1.
     pub line: usize,
@@ -85,7 +85,10 @@ fn parse_document(
     levels: usize,
 ) -> Result<(Value, KeyLines), YamlError> {
     if text.starts_with('\t') {
-        return Err(YamlError { line: 1, message: "a tab cannot indent".into() });
+        return Err(YamlError {
+            line: 1,
+            message: "tabs are not allowed for indentation; use spaces".into(),
+        });
     }
 
     let mut loader = YamlLoader {
@@ -109,7 +112,7 @@ fn parse_document(
                 return Ok((document.unwrap_or(Value::from(())), loader.lines));
             }
             (_, span) if document.is_some() => {
-                return Err(error_at(span, "expected a single document"));
+                return Err(error_at(span, "expected a single document; remove the extra `---`"));
             }
             event => document = Some(loader.read_node(event)?),
         }
@@ -147,10 +150,10 @@ impl<'a> YamlLoader<'a> {
     /// Returns the parser's next event that is not a comment.
     fn next_event(&mut self) -> Result<(Event<'a>, Span), YamlError> {
         loop {
-            let event = self
-                .parser
-                .next_event()
-                .ok_or_else(|| YamlError { line: 1, message: "unexpected end".into() })?;
+            let event = self.parser.next_event().ok_or_else(|| YamlError {
+                line: 1,
+                message: "unexpected end of the document".into(),
+            })?;
             let event = event.map_err(|error| YamlError {
                 line: error.marker().line(),
                 message: error.info().to_string(),
@@ -173,7 +176,7 @@ impl<'a> YamlLoader<'a> {
         if self.path.len() > DEPTH_MAX {
             return Err(error_at(
                 span,
-                format_args!("lists and maps nest deeper than {DEPTH_MAX}"),
+                format_args!("lists and maps exceed the nesting limit of {DEPTH_MAX} levels"),
             ));
         }
         if self.path.len() <= self.levels {
@@ -203,7 +206,10 @@ impl<'a> YamlLoader<'a> {
                 if self.expanded_bytes > EXPANDED_BYTES_MAX {
                     return Err(error_at(
                         span,
-                        format_args!("aliases expand to more than {EXPANDED_BYTES_MAX} bytes"),
+                        format_args!(
+                            "the expanded aliases exceed the limit of {EXPANDED_BYTES_MAX} \
+                                 bytes; use fewer aliases"
+                        ),
                     ));
                 }
                 return Ok(value.clone());
@@ -211,7 +217,8 @@ impl<'a> YamlLoader<'a> {
             Event::Scalar(text, ScalarStyle::Plain, ..) if text.contains('\u{85}') => {
                 return Err(error_at(
                     span,
-                    "U+0085 breaks the line in YAML 1.1: write it as \\N in double quotes",
+                    "the character U+0085 is a line break in YAML 1.1; write it as \\N in double \
+                     quotes",
                 ));
             }
             // `parse_integer` reads a leading zero as octal only after a sign, so add a sign.
@@ -252,7 +259,7 @@ impl<'a> YamlLoader<'a> {
             }
             // There is no value type for sets, and a map would print differently from Python's set.
             Event::MappingStart(_, _, Some(tag)) if tag.suffix() == "set" => {
-                return Err(error_at(span, "sets are not built in"));
+                return Err(error_at(span, "sets (!!set) are not supported; use a list"));
             }
             Event::MappingStart(_, anchor, _) => (self.read_mapping(span)?, anchor),
             event => return Err(error_at(span, format_args!("unexpected {event:?}"))),
@@ -298,7 +305,7 @@ impl<'a> YamlLoader<'a> {
             let value = self.read_child(key.clone(), key_span, event)?;
             if is_merge_key {
                 merged.extend(merge_list(value).ok_or_else(|| {
-                    error_at(key_span, "expected a map, or a list of maps, to merge")
+                    error_at(key_span, "the merge key `<<` needs a map or a list of maps")
                 })?);
             } else if own_entries.insert(key.clone(), value).is_some() {
                 return Err(error_at(key_span, format_args!("found conflicting ID '{key}'")));
@@ -352,12 +359,9 @@ fn build_sequence(items: Vec<Value>, tag: Option<&str>) -> Result<Value, String>
             let pair = |item: &Value| {
                 pairs(item).into_iter().next().map(|(key, value)| tuple([key, value]))
             };
-            items
-                .iter()
-                .map(pair)
-                .collect::<Option<_>>()
-                .map(List::value)
-                .ok_or_else(|| "expected single pairs".into())
+            items.iter().map(pair).collect::<Option<_>>().map(List::value).ok_or_else(|| {
+                "each item of !!omap or !!pairs must be a single key with its value".into()
+            })
         }
         Some(tag) => Err(format!("could not determine a constructor for the tag '{tag}'")),
     }
@@ -378,7 +382,7 @@ fn build_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, Str
         };
     };
 
-    let mismatch = || format!("'{text}' does not fit the tag '{tag}'");
+    let mismatch = || format!("'{text}' is not a valid value for the tag '{tag}'");
     match tag.strip_prefix(STANDARD_TAG_PREFIX) {
         Some("str" | "timestamp" | "python/unicode") => Ok(Value::from(text)),
         Some("int") => parse_integer(text).ok_or_else(mismatch),

@@ -54,8 +54,12 @@ impl Arguments {
     /// or undefined.
     pub(super) fn required(&self, position: usize, name: &str) -> Result<Value, Error> {
         let value = self.get(position, name).filter(|value| !value.is_undefined());
-        value
-            .ok_or_else(|| template_error(format!("the argument '{name}' is missing or undefined")))
+        value.ok_or_else(|| {
+            template_error(format!(
+                "the argument '{name}' of a filter or function is missing or \
+                                 undefined"
+            ))
+        })
     }
 
     /// Returns the call argument at `position` or with the keyword `name`, as a string. Fails if it
@@ -94,7 +98,10 @@ impl Arguments {
     /// different result than Salt's.
     pub(super) fn reject_unused(&self) -> Result<(), Error> {
         self.unread.borrow().first().map_or(Ok(()), |name| {
-            Err(template_error(format!("the argument '{name}' is not supported")))
+            Err(template_error(format!(
+                "the argument '{name}' is not supported by this filter or \
+                                 function; remove it"
+            )))
         })
     }
 }

@@ -87,7 +87,10 @@ impl Document {
     /// Returns the document's top-level entries. Fails if the document is neither a map nor empty.
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
-            return Err(self.locate(&[]).error("the SLS does not render to a dictionary"));
+            return Err(self.locate(&[]).error(
+                "the SLS does not render to a dictionary; its top level must \
+                                 consist of `key: value` entries",
+            ));
         }
         Ok(pairs(&self.data))
     }
@@ -100,7 +103,7 @@ impl Document {
             Some(list) if list.kind() == ValueKind::Seq => Ok(items(&list)),
             Some(_) => Err(self
                 .locate(&[key])
-                .error(format!("'{key}' takes a list, with a dash before each item"))),
+                .error(format!("'{key}' must be a list; put a dash before each item"))),
         }
     }
 }

@@ -54,7 +54,8 @@ pub fn check_sops_keys(file: &str) -> Result<(), Error> {
     // parser does not.
     if file.contains(['\u{85}', '\u{2028}', '\u{2029}']) {
         return Err(Error::other(
-            "sops: the file has a line break of Unicode: write it as an escape",
+            "sops: the file contains a Unicode line break (U+0085, U+2028 or U+2029); write it as \
+             an escape sequence",
         ));
     }
 
@@ -76,8 +77,9 @@ fn check_key_group(group: &Value) -> Result<(), String> {
             items(keys).iter().try_for_each(check_key_group)?;
         } else if !SOPS_LOCAL_KEYS.iter().any(|pattern| fnmatch(pattern, &name)) {
             return Err(format!(
-                "sops: the master would call a server for '{name}': use age or pgp, \
-                 or set `pillar_host_access: true` on all masters"
+                "sops: the key type '{name}' is not allowed, because the master would have to \
+                 contact a server; use age or pgp, or set `pillar_host_access: true` on all \
+                 masters"
             ));
         }
     }
@@ -90,8 +92,12 @@ impl Renderer {
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
         let location = SourceLocation { file: path.into(), line: 1 };
         let decrypter = self.0.host.decrypter();
-        let decrypter = decrypter
-            .ok_or_else(|| location.error("sops is decrypted only in the pillar of masters"))?;
+        let decrypter = decrypter.ok_or_else(|| {
+            location.error(
+                "cannot decrypt this sops file: only masters decrypt sops, and \
+                                 only in the pillar; move the file to the masters' pillar",
+            )
+        })?;
         let plain = decrypter.sops(source).map_err(|cause| location.error(cause))?;
         RenderedText::new(path, String::from_utf8_lossy(&plain).into_owned(), Vec::new())
             .into_yaml()
@@ -111,8 +117,8 @@ pub(super) fn decrypt_gpg(
     let is_literal = matches!(pipe.trim(), "yaml" | "json");
     let decrypt_body = |body: &str| -> Result<Vec<u8>, String> {
         let body = provenance::strip_valid_tag(body).or(is_literal.then_some(body)).ok_or(
-            "gpg: this message does not come from a file of the pillar: write it here, \
-             or import its file",
+            "gpg: cannot decrypt a PGP message that does not come from a pillar file; put the \
+             message in this file, or import the file that contains it",
         )?;
         decrypter.gpg(&[PGP_BEGIN, &body.replace("\\n", "\n"), PGP_END].concat())
     };
@@ -161,7 +167,10 @@ fn decrypt_value(
 fn decrypt_messages(mut text: &str, decrypt_body: DecryptBodyFn<'_>) -> Result<Value, String> {
     let mut plain = Vec::new();
     while let Some((before, rest)) = text.split_once(PGP_BEGIN) {
-        let (body, after) = rest.split_once(PGP_END).ok_or("gpg: a message has no end")?;
+        let (body, after) = rest.split_once(PGP_END).ok_or(
+            "gpg: a PGP message is incomplete; add its `-----END PGP \
+                                 MESSAGE-----` line",
+        )?;
         plain.extend(before.bytes());
         plain.extend(decrypt_body(body)?);
         text = after;

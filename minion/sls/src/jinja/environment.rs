@@ -44,7 +44,7 @@ impl JinjaSettings {
             UNSUPPORTED_OPTIONS.iter().any(|pattern| fnmatch(pattern, &python_str(name)))
         }) {
             return Err(format!(
-                "Jinja's option '{name}' is not built in; there are {}",
+                "the Jinja option '{name}' is not supported; the supported options are {}",
                 supported.join(" and ")
             ));
         }
@@ -183,7 +183,8 @@ fn resolve_import(parent: &str, name: &str) -> String {
 pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     if error.kind() == minijinja::ErrorKind::OutOfFuel {
         return Error::other(format!(
-            "the template has not ended after {FUEL} steps: look at its loops"
+            "the template exceeds the limit of {FUEL} steps; check it for endless or very long \
+             loops"
         ));
     }
     let Some(detail) = error.detail() else { return Error::other(error.kind()) };
@@ -194,8 +195,10 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
         .split_once(&format!("`{ROOT_CONTEXT_VARIABLE}."))
         .and_then(|(_, rest)| rest.split_once('`'))
     {
-        let message =
-            format!("`{name}` is undefined; the variables of an importer need `with context`");
+        let message = format!(
+            "`{name}` is undefined; if the importing template defines it, add `with \
+                     context` to the import"
+        );
         return Error::new(ErrorKind::Undefined, message);
     }
 

@@ -245,7 +245,7 @@ fn pillar_keys(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     match scope.lookup_key(arguments, 1)?.filter(|found| found.kind() == ValueKind::Map) {
         Some(map) => Ok(list_of(pairs(&map).into_iter().map(|(key, _)| key))),
         None => Err(template_error(format!(
-            "the pillar has no dictionary at '{}'",
+            "pillar.keys: the pillar key '{}' is missing or is not a dictionary",
             arguments.text(0, "key")?
         ))),
     }
@@ -438,15 +438,14 @@ fn merge_all(maps: &[Value], arguments: &Arguments, strategy_position: usize) ->
 /// become template variables.
 fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let path = arguments.text_or(0, "path", "");
-    let source = match arguments.truthy(1, "string") {
-        Some(source) => python_str(&source),
-        None => String::from_utf8(
-            scope
-                .read_file(arguments)?
-                .ok_or_else(|| template_error(format!("{path} not found")))?,
-        )
-        .map_err(to_template_error)?,
-    };
+    let source =
+        match arguments.truthy(1, "string") {
+            Some(source) => python_str(&source),
+            None => String::from_utf8(scope.read_file(arguments)?.ok_or_else(|| {
+                template_error(format!("slsutil.renderer: file {path} not found"))
+            })?)
+            .map_err(to_template_error)?,
+        };
 
     // A `#!` line in the source overrides `default_renderer`. Jinja alone gives text instead of
     // data.

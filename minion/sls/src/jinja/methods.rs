@@ -84,7 +84,15 @@ pub(super) fn call_python_method(
         "join" => {
             let parts = iterate(&arguments.required(0, "iterable")?)?;
             let parts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
-            parts.ok_or_else(|| template_error("join takes text only"))?.join(string).into()
+            parts
+                .ok_or_else(|| {
+                    template_error(
+                        "join() needs a list of strings; convert the items first, for \
+                                 example with `| map('string')`",
+                    )
+                })?
+                .join(string)
+                .into()
         }
 
         // minijinja would accept the next two cases, but Python and Jinja raise an error.
@@ -92,7 +100,7 @@ pub(super) fn call_python_method(
             if values.iter().any(|value| value.kind() == ValueKind::Seq && !value.is_tuple()) =>
         {
             return Err(template_error(format!(
-                "{method} takes text or a tuple of text, not a list"
+                "{method}() needs a string or a tuple of strings, not a list"
             )));
         }
         "format" if values.iter().any(Value::is_undefined) => {

@@ -73,8 +73,12 @@ fn current_renderer() -> Option<Renderer> {
 /// Returns the provider of execution functions, time and secrets for the innermost rendering on
 /// this thread. Fails outside a rendering.
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
-    let renderer =
-        current_renderer().ok_or_else(|| data::template_error("no template is being rendered"))?;
+    let renderer = current_renderer().ok_or_else(|| {
+        data::template_error(
+            "a template function was called while no template was being \
+                                 rendered; this is a bug",
+        )
+    })?;
     Ok(renderer.0.host.clone())
 }
 
@@ -498,9 +502,10 @@ impl Renderer {
 
         // `RENDERERS` is this thread's stack of renderings in progress.
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
-            return Err(
-                at_line(1).error(format!("templates render each other more than {DEPTH_MAX} deep"))
-            );
+            return Err(at_line(1).error(format!(
+                "templates that render other templates exceed the nesting limit \
+                                 of {DEPTH_MAX}; check for a template that renders itself"
+            )));
         }
 
         // Make this renderer available to filters and functions while the template runs.

@@ -26,8 +26,8 @@ const INCLUDE: &str = "include";
 const PLACEHOLDER_PREFIX: &str = "__printed";
 
 /// The error message for a value from the minion that changes the structure of a document.
-const INJECTION_MESSAGE: &str = "a printed grain or mine value changes the structure of the YAML: \
-                                 print it with `| json`, or with `| load_yaml | \
+const INJECTION_MESSAGE: &str = "a printed grain or mine value changes the structure of the YAML, \
+                                 which is unsafe; print it with `| json`, or with `| load_yaml | \
                                  json` if it is meant to hold a list or map";
 
 /// The kind of data that may appear where a template printed an entire YAML value. The check for
@@ -224,8 +224,8 @@ impl Document {
         }
 
         Err(self.locate(&[INCLUDE]).error(
-            "an expression adds to 'include': write its entries out at the head of the file, \
-             and print grains with `| json`",
+            "a Jinja expression adds to 'include', which is unsafe; write the entries literally \
+             at the top of the file, and print grains with `| json`",
         ))
     }
 
@@ -240,8 +240,8 @@ impl Document {
         }
 
         Err(self.locate(&[]).error(
-            "an expression adds to the top file: write targets and entries without macros, \
-             and print grains with `| json`",
+            "a Jinja expression adds to the top file, which is unsafe; write targets and entries \
+             without macros, and print grains with `| json`",
         ))
     }
 

@@ -53,7 +53,10 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
     if source.matches("elif").count() > BRANCHES_MAX {
         return Err((
             1,
-            format!("a template has at most {BRANCHES_MAX} elif: look the value up in a map"),
+            format!(
+                "the template exceeds the limit of {BRANCHES_MAX} elif branches; look the \
+                     value up in a map instead"
+            ),
         ));
     }
 
@@ -82,7 +85,7 @@ fn rewrite_next_tag(
     closing_tags: &mut Vec<String>,
 ) -> Result<usize, String> {
     let verbatim_len = match source.get(..2) {
-        Some("{#") => source.find("#}").ok_or("a comment has no end")? + 2,
+        Some("{#") => source.find("#}").ok_or("unclosed Jinja comment; add `#}`")? + 2,
         Some("{{") => {
             let tag = Tag::tokenize(source, "}}")?;
             let value = rewrite_expression(&tag.tokens);
@@ -100,7 +103,9 @@ fn rewrite_next_tag(
                 out.push_str(&tag.rewritten(&source[length..], closing_tags)?);
                 return Ok(length);
             }
-            length + end_of_raw(&source[length..]).ok_or("raw has no end")?
+            length
+                + end_of_raw(&source[length..])
+                    .ok_or("unclosed Jinja raw block; add `{% endraw %}`")?
         }
         _ => 1,
     };
@@ -168,7 +173,10 @@ impl<'a> Tag<'a> {
             let start = offset + source[offset..].len() - source[offset..].trim_start().len();
             let space = &source[offset..start];
             let rest = &source[start..];
-            let first = rest.chars().next().ok_or("a tag has no end")?;
+            let first = rest
+                .chars()
+                .next()
+                .ok_or("unclosed Jinja tag; check its brackets and its closing `%}` or `}}`")?;
 
             // The closing delimiter counts only outside brackets, because `}}` may also close two
             // maps.
@@ -192,7 +200,8 @@ impl<'a> Tag<'a> {
 
             if tokens.len() == TOKENS_MAX {
                 return Err(format!(
-                    "a tag has at most {TOKENS_MAX} tokens: load large data with import_yaml"
+                    "a Jinja tag exceeds the limit of {TOKENS_MAX} tokens; load large data with \
+                     import_yaml"
                 ));
             }
 
@@ -256,7 +265,9 @@ impl<'a> Tag<'a> {
             // Wrap the iterable, which ends before an `if` or `recursive`, in a call that checks
             // it.
             "for" => {
-                let from = find_top_level(tokens, "in").ok_or("for without in")? + 1;
+                let from = find_top_level(tokens, "in")
+                    .ok_or("invalid Jinja `for` tag; write `for ITEM in LIST`")?
+                    + 1;
                 let to = ["if", "recursive"]
                     .iter()
                     .filter_map(|keyword| find_top_level(&tokens[from..], keyword))
@@ -272,8 +283,10 @@ impl<'a> Tag<'a> {
             }
             "from" | "import" => {
                 let name_end =
-                    find_top_level(tokens, if keyword == "from" { "import" } else { "as" })
-                        .ok_or("import without a name")?;
+                    find_top_level(tokens, if keyword == "from" { "import" } else { "as" }).ok_or(
+                        "invalid Jinja import; write `import FILE as NAME` or `from FILE \
+                                import NAME`",
+                    )?;
                 let template = template_name(&tokens[1..name_end], has_context(tokens));
                 self.with_content(&format!(
                     "{keyword} {template}{}",
@@ -283,8 +296,12 @@ impl<'a> Tag<'a> {
             "import_yaml" | "import_json" | "import_text" => {
                 // Import the template and parse its output. As in Jinja2, an imported module prints
                 // as its rendered text.
-                let name_end = find_top_level(tokens, "as").ok_or("import without a name")?;
-                let name = tokens.get(name_end + 1).ok_or("import without a name")?.text;
+                let name_end = find_top_level(tokens, "as")
+                    .ok_or("invalid Jinja import; add `as NAME` after the file")?;
+                let name = tokens
+                    .get(name_end + 1)
+                    .ok_or("invalid Jinja import; add a name after `as`")?
+                    .text;
                 let template = template_name(&tokens[1..name_end], has_context(tokens));
                 let kind = &keyword["import_".len()..];
                 self.with_content(&format!(
@@ -302,9 +319,11 @@ impl<'a> Tag<'a> {
                 self.with_content(&format!("set {name}"))
             }
             "macro" => self.with_content(&begin_macro(tokens, after, closing_tags)),
-            "endload" | "endmacro" => self.with_content(
-                &closing_tags.pop().ok_or_else(|| format!("{keyword} without a beginning"))?,
-            ),
+            "endload" | "endmacro" => {
+                self.with_content(&closing_tags.pop().ok_or_else(|| {
+                    format!("the Jinja tag {keyword} has no matching opening tag")
+                })?)
+            }
             "include" => {
                 let end = ["ignore", "with", "without"]
                     .iter()
@@ -360,7 +379,10 @@ fn scan_token(first: char, rest: &str) -> Result<(TokenKind, usize), String> {
             });
 
             // The length includes both quotes.
-            (TokenKind::StringLiteral, end.ok_or("text in quotes has no end")? + 2)
+            (
+                TokenKind::StringLiteral,
+                end.ok_or("unclosed string in a Jinja tag; add the closing quote")? + 2,
+            )
         }
         c if c.is_alphabetic() || c == '_' => {
             (TokenKind::Name, prefix_len(|c| c.is_alphanumeric() || c == '_'))

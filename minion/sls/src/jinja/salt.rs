@@ -111,7 +111,10 @@ impl Salt {
             .chain(arguments.keywords.iter().map(|(_, value)| value))
             .any(Value::is_undefined)
         {
-            return Err(template_error(format!("an argument of {function} is undefined")));
+            return Err(template_error(format!(
+                "an argument of {function} is undefined; check the variables that \
+                                 the template passes to it"
+            )));
         }
 
         let mut call = Invocation {

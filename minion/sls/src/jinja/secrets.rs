@@ -36,8 +36,8 @@ pub(super) fn register(jinja: &mut Environment<'static>) {
     jinja.add_function("secret", |name: &str| {
         current_host()?.secrets().and_then(|secrets| secrets.named(name)).ok_or_else(|| {
             let message = format!(
-                "no secret '{name}' is given to this minion: see `saltern secret list` and \
-                 `saltern secret give`"
+                "secret '{name}' does not exist or is not given to this minion; check `saltern \
+                 secret list`, and grant access with `saltern secret give`"
             );
             crate::Error::new(ErrorKind::MissingSecret, message).into_jinja()
         })

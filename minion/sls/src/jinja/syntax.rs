@@ -13,7 +13,7 @@ pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
     let at_line = |line| SourceLocation { file: path.into(), line };
     let source = std::str::from_utf8(content).map_err(|error| {
         at_line(content[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
-            .error("this is not UTF-8")
+            .error("the file is not valid UTF-8; convert it to UTF-8")
     })?;
 
     // A `#!` line names the pipeline of renderers.

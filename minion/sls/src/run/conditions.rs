@@ -52,7 +52,7 @@ impl StepReplay<'_> {
             let Some(entries) = state.chunk.get(name).map(items) else { continue };
             if entries.is_empty() {
                 return Err(Halt::Failed(format!(
-                    "{name} is an empty list: name a command, or leave it out"
+                    "{name} is an empty list; add a command, or remove {name} from the state"
                 )));
             }
 

@@ -50,7 +50,7 @@ fn a_template_error_is_traced_through_includes_and_macros() {
     );
     assert_compile_error(
         &[a, ("b.sls", "{% include 'lib' %}"), ("lib", "\n{{ 'a }}")],
-        &["b.sls:1: lib:2: text in quotes has no end"],
+        &["b.sls:1: lib:2: unclosed string in a Jinja tag"],
     );
     assert_compile_error(
         &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
@@ -72,35 +72,35 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         (
             "#!py\n",
             "a.sls:1: the renderer 'py' is not built in; \
-             with `salt_bridge: true` stock Salt runs it",
+             set `salt_bridge: true` to run it with stock Salt",
         ),
         ("#!json\n{\n,}", "a.sls:3: JSON: "),
-        ("#jinja2: {line_statement_prefix: '%'}", "Jinja's option 'line_statement_prefix'"),
+        ("#jinja2: {line_statement_prefix: '%'}", "the Jinja option 'line_statement_prefix'"),
         (
             "\n{{ salt['lvm.version']() }}",
             "a.sls:2: the execution function 'lvm.version' is not built in",
         ),
         ("\n{{ 1|no_such_filter }}", "no_such_filter"),
         ("- a", "the SLS does not render to a dictionary"),
-        ("\ninclude: b", "a.sls:2: 'include' takes a list, with a dash before each item"),
+        ("\ninclude: b", "a.sls:2: 'include' must be a list; put a dash before each item"),
         ("include: [b]", "a.sls:1: No matching sls found for 'b'"),
         ("include: [..b]", "goes beyond the top of the tree"),
-        ("80: test.nop", "is not text: put it in quotes"),
-        ("extend: []", "'extend' has to be a map of IDs"),
+        ("80: test.nop", "is not a string; put it in quotes"),
+        ("extend: []", "'extend' must be a mapping whose keys are state IDs"),
         (
             "extend:\n  x: {test: []}",
-            "a.sls:2: 'test: x' has to mean one state of this run, and means 0",
+            "a.sls:2: cannot extend 'test: x': expected exactly one matching state, found 0",
         ),
-        ("x: y", "is neither module.function nor a map of them"),
-        ("x:\n  test.nop:", "a.sls:2: the arguments of test.nop in 'x' have to be a list"),
+        ("x: y", "expected module.function, or a mapping"),
+        ("x:\n  test.nop:", "a.sls:2: the arguments of test.nop in 'x' must be a list"),
         ("x: {test.a: [], test.b: []}", "has two states of the module test; give each its own ID"),
         ("x: {test: []}", "no function is declared in state 'x'"),
-        ("x: {test.nop: [name y]}", "does an argument lack its colon?"),
+        ("x: {test.nop: [name y]}", "an argument is missing its colon"),
         ("x: {test.nop: [names: y]}", "needs to be formed as a list"),
-        ("x: {test.nop: [require: [5]]}", "is neither 'ID' nor 'module: ID'"),
+        ("x: {test.nop: [require: [5]]}", "write 'ID' or 'module: ID'"),
         (
             "x: {test.nop: [require: [pkg.installed: y]]}",
-            "a requisite names a module, not 'pkg.installed': write 'pkg'",
+            "'pkg.installed': a requisite names only the module, without the function; write 'pkg'",
         ),
         (
             "x: {test.nop: [listen: [y]]}",
@@ -112,7 +112,7 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
         ),
         ("{% set n = namespace() %}{% set n.a = [n] %}{{ n }}", "cannot contain itself"),
         ("{% set l = [] %}{% do l.append({'a': l}) %}", "cannot contain itself"),
-        ("{{ '[' * 200 }}{{ ']' * 200 }}", "nest deeper than"),
+        ("{{ '[' * 200 }}{{ ']' * 200 }}", "exceed the nesting limit"),
     ] {
         assert_compile_error(&[("a.sls", sls)], &[expected]);
     }
@@ -121,14 +121,15 @@ fn an_invalid_sls_is_rejected_with_a_specific_message() {
 #[test]
 fn an_invalid_top_file_is_rejected() {
     for (top, expected) in [
-        ("base: [a]", "an environment has to be a map of targets"),
+        ("base: [a]", "an environment in a top file must be a mapping from targets"),
         (
             "base:\n  'a and': [a]",
-            "top.sls:2: the target 'a and' is wrong: an operator lacks its target",
+            "top.sls:2: invalid target 'a and' in the top file: `and`, `or` or `not` is missing \
+             its operand",
         ),
         ("base: {'( a': [a]}", "a bracket is not closed"),
-        ("base: {'N@loop': [a]}", "node groups nest deeper"),
-        ("base: {x: [match: range]}", "the matcher 'range' is not built in"),
+        ("base: {'N@loop': [a]}", "node groups exceed the nesting limit"),
+        ("base: {x: [match: range]}", "the matcher 'range' is not supported"),
     ] {
         assert_compile_error(&[("top.sls", top)], &[expected]);
     }
@@ -159,10 +160,10 @@ fn long_chains_of_branches_or_operators_do_not_overflow_the_stack() {
 
     let branches = |count| format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(count));
     assert!(error(branches(5_000)).contains("a.sls:1"));
-    assert!(error(branches(5_001)).contains("elif: look the value up in a map"));
+    assert!(error(branches(5_001)).contains("elif branches; look the value up in a map"));
     assert!(
         error(format!("{{{{ {}a }}}}", "- ".repeat(50_000)))
-            .contains("tokens: load large data with import_yaml")
+            .contains("tokens; load large data with import_yaml")
     );
 }
 

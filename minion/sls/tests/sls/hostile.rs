@@ -91,9 +91,9 @@ pub fn render_pillar_with_grain(path: &str, text: &str, grain: &str) -> Result<V
 fn a_grain_cannot_add_an_include_or_a_target() {
     for (path, text, grain) in INCLUDE_INJECTIONS {
         let expected = if path == "top.sls" {
-            "an expression adds to the top file"
+            "a Jinja expression adds to the top file"
         } else {
-            "an expression adds to 'include'"
+            "a Jinja expression adds to 'include'"
         };
         let result = render_pillar_with_grain(path, text, grain);
         let has_expected_reason =
@@ -118,7 +118,9 @@ fn a_grain_printed_as_an_include_cannot_forge_the_id_or_labels() {
             &grain,
         );
         assert!(
-            result.as_ref().is_err_and(|error| error.contains(&format!("cannot set '{name}'"))),
+            result.as_ref().is_err_and(
+                |error| error.contains(&format!("cannot set the reserved variable '{name}'"))
+            ),
             "{result:?}"
         );
     }
@@ -185,9 +187,8 @@ fn only_pgp_messages_written_in_the_tree_are_decrypted() {
     ] {
         let result = render_pillar_with_grain("a.sls", GPG_PILLAR, grain);
         assert!(
-            result
-                .as_ref()
-                .is_err_and(|error| error.starts_with("a.sls:4: gpg: this message does not come")),
+            result.as_ref().is_err_and(|error| error
+                .starts_with("a.sls:4: gpg: cannot decrypt a PGP message that does not come")),
             "{result:?}"
         );
     }

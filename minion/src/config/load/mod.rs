@@ -31,11 +31,11 @@ pub enum ConfigError {
     Load(#[from] ConfigLoadError),
 
     /// An address in the key `master` is invalid.
-    #[error("master: {0}")]
+    #[error("invalid master: {0}")]
     Address(#[from] AddressError),
 
     /// The value of a key is invalid.
-    #[error("{key}: {cause}")]
+    #[error("invalid {key}: {cause}")]
     Value {
         /// The name of the key.
         key: &'static str,
@@ -68,8 +68,13 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
 
     let id = match &keys.id {
         Some(text) => MinionId::new(text.clone()).map_err(|error| invalid("id", &error))?,
-        None => id_from_hostname(hostname)
-            .ok_or_else(|| invalid("id", &"this host has no name; set id"))?,
+        None => id_from_hostname(hostname).ok_or_else(|| {
+            invalid(
+                "id",
+                &"it cannot be derived from the host name; set `id` in the \
+                                 minion's configuration",
+            )
+        })?,
     };
 
     let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
@@ -83,7 +88,10 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
         if address.port() == 0 {
             return Err(invalid(
                 "master",
-                &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}"),
+                &format!(
+                    "{address} has port 0; use the master's port, which is \
+                          {SESSION_PORT_DEFAULT} by default"
+                ),
             ));
         }
 
@@ -123,7 +131,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
         {
             return Err(invalid(
                 "grains",
-                &format!("the grain {name:?} cannot be set: give yours another name"),
+                &format!("the grain {name:?} is reserved and cannot be set; choose another name"),
             ));
         }
         config.grains = grains;
@@ -136,7 +144,10 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
             Some(label) if label.len() > LABEL_BYTES_MAX => {
                 return Err(invalid(
                     key,
-                    &format!("it has {} bytes, the limit is {LABEL_BYTES_MAX}", label.len()),
+                    &format!(
+                        "its length of {} bytes exceeds the limit of {LABEL_BYTES_MAX}",
+                        label.len()
+                    ),
                 ));
             }
             Some(label) => *field = label.trim().to_owned(),
@@ -168,7 +179,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
             Some(ms) if !(10..=3_600_000).contains(&ms) => {
                 return Err(invalid(
                     key,
-                    &format!("{ms} is out of range: 10 to 3600000 milliseconds"),
+                    &format!("{ms} is out of range; use 10 to 3600000 milliseconds"),
                 ));
             }
             Some(ms) => *field = Duration::from_millis(ms),
@@ -181,7 +192,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
         let ms = config.ping_interval.as_millis();
         return Err(invalid(
             "ping_interval_ms",
-            &format!("{ms} is out of range: 10 to 10000 milliseconds"),
+            &format!("{ms} is out of range; use 10 to 10000 milliseconds"),
         ));
     }
 
@@ -238,7 +249,7 @@ fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
             .map(|(name, body)| parse_mine_function(Value::String(name), body))
             .collect(),
         other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => Err(format!(
-            "{other} is neither a list of functions nor a mapping from function to arguments"
+            "expected a list of functions or a mapping from functions to arguments, not {other}"
         )),
     }
 }
@@ -263,7 +274,10 @@ fn parse_mine_function(name: Value, body: Value) -> Result<MineFunction, String>
             match (key.as_str(), value) {
                 ("mine_function", Value::String(function)) => entry.function = function,
                 ("mine_function", other) => {
-                    return Err(format!("{}: mine_function {other} is no name", entry.name));
+                    return Err(format!(
+                        "{}: mine_function must be the name of a function, not {other}",
+                        entry.name
+                    ));
                 }
                 (_, value) => drop(entry.keywords.insert(key, value)),
             }
@@ -356,15 +370,16 @@ mod tests {
     fn errors_name_the_line_and_the_remedy() {
         for (yaml, expect) in [
             ("id: a\nmastr: b\n", ":2: unknown key `mastr`; did you mean `master`?"),
-            ("grains: {id: app-7}\n", "the grain \"id\" cannot be set: give yours another name"),
+            ("grains: {id: app-7}\n", "the grain \"id\" is reserved and cannot be set"),
             ("master: 'a:b:c'\n", "invalid address"),
             ("master: 'a:99999'\n", "port"),
+            ("master: 'a:99999'\n", "invalid master: "),
             ("id: Web\n", "invalid minion id"),
             ("id: [\n", ":"),
             ("ca_fingerprint: abc\n", "64 hexadecimal digits"),
             ("data_dir: here\n", "absolute"),
             ("ping_interval_ms: 1\n", "out of range"),
-            ("ping_interval_ms: 11000\n", "out of range: 10 to 10000"),
+            ("ping_interval_ms: 11000\n", "out of range; use 10 to 10000"),
             ("mine_interval: soon\n", ":1:"),
         ] {
             let text = load_yaml(yaml, &[]).expect_err(yaml).to_string();
@@ -497,6 +512,6 @@ mod tests {
         );
 
         let text = load_yaml(&yaml("planet"), &[]).expect_err("no such kind").to_string();
-        assert!(text.contains("addr: allow_tgt_type \"planet\" is none of glob"), "{text}");
+        assert!(text.contains("addr: invalid allow_tgt_type \"planet\"; use glob"), "{text}");
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn compare_with_salt(
                 Unknown,
                 STATE_TREE,
                 &location,
-                format!("the Salt of this machine lacks it too: {reason}"),
+                format!("stock Salt on this machine does not provide it either: {reason}"),
             );
         }
     }
@@ -136,7 +136,11 @@ impl ComparedTree<'_> {
                 (
                     Mismatch,
                     location,
-                    format!("at {}: {}", keys.join(":"), self.redact(&description)),
+                    format!(
+                        "the output differs at {}: {}",
+                        keys.join(":"),
+                        self.redact(&description)
+                    ),
                 )
             }
             // Only Salt can render this file, so validate the states in Salt's output.
@@ -155,17 +159,26 @@ impl ComparedTree<'_> {
             (Ok(_), Err(error)) if !error.needs_bridge() => (
                 Mismatch,
                 error.location,
-                format!("only Salt renders it: {}", self.redact(&error.message)),
+                format!(
+                    "Salt renders this file, but Saltern fails: {}",
+                    self.redact(&error.message)
+                ),
             ),
             (Err(salt_error), Ok(_)) => (
                 Unknown,
                 file_start,
-                format!("only Saltern renders it: {}", self.redact(&salt_error.to_string())),
+                format!(
+                    "Saltern renders this file, but Salt fails: {}",
+                    self.redact(&salt_error.to_string())
+                ),
             ),
             (Err(salt_error), Err(error)) if error.needs_bridge() => (
                 Unknown,
                 file_start,
-                format!("Salt does not render it either: {}", self.redact(&salt_error.to_string())),
+                format!(
+                    "Salt cannot render this file either: {}",
+                    self.redact(&salt_error.to_string())
+                ),
             ),
             (_, Err(_)) => return Ok(false),
         };
@@ -176,7 +189,7 @@ impl ComparedTree<'_> {
                 kind,
                 self.prefix,
                 &location,
-                format!("for {} {description}", id_of_minion(minion)),
+                format!("for minion {}, {description}", id_of_minion(minion)),
             );
         }
 
@@ -187,7 +200,7 @@ impl ComparedTree<'_> {
     /// state tree, and a placeholder for the pillar tree, which may contain secrets.
     fn redact<'a>(&self, text: &'a str) -> &'a str {
         if self.prefix == PILLAR_TREE {
-            "(values of the pillar are not shown)"
+            "(details are hidden because they may contain pillar values)"
         } else {
             text.lines().next().unwrap_or_default()
         }
@@ -230,7 +243,7 @@ fn first_difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)>
         (Value::Object(a), Value::Object(b)) => {
             let common = a.keys().zip(b.keys()).take_while(|(a, b)| a == b).count();
             let [a, b] = [a, b].map(|map| map.keys().nth(common).map_or("(none)", String::as_str));
-            Some((vec![b.into()], format!("Salt has the key {a}, Saltern {b}")))
+            Some((vec![b.into()], format!("Salt has the key {a} where Saltern has {b}")))
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
             (0..a.len()).find_map(|index| {
@@ -245,7 +258,7 @@ fn first_difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)>
             let [a, b] = [a, b].map(|text| {
                 text.chars().skip(common.saturating_sub(30)).take(90).collect::<String>()
             });
-            Some((Vec::new(), format!("Salt has {a}, Saltern {b}")))
+            Some((Vec::new(), format!("Salt has {a} where Saltern has {b}")))
         }
     }
 }

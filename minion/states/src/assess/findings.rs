@@ -99,7 +99,8 @@ impl Findings {
     /// a switch to Saltern.
     pub(super) fn into_assessment(mut self) -> Assessment {
         for file in std::mem::take(&mut self.unvalidated_files) {
-            let message = "only Salt renders it: --against-salt judges its states";
+            let message = "only stock Salt can render this file, so its states were not checked; \
+                           pass --against-salt to check them";
             self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation { file, line: 1 }, message);
         }
 
@@ -124,19 +125,22 @@ impl Findings {
         let verdict =
             match (blocking, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
                 (1.., ..) => {
-                    format!("Do not switch yet: {} would not run as under Salt.", places(blocking))
+                    format!("Do not switch yet: {} would not work as in Salt.", places(blocking))
                 }
                 (0, 1.., ..) => format!(
-                    "Run shadow mode before you switch: {} could not be judged here.",
+                    "Run shadow mode before you switch: {} could not be checked on this machine.",
                     places(unknown)
                 ),
                 (0, 0, bridged @ 1.., _) => {
-                    format!("Switch, with salt_bridge: true for {}.", places(bridged))
+                    format!(
+                        "You can switch if you set salt_bridge: true, which is needed in {}.",
+                        places(bridged)
+                    )
                 }
-                (0, 0, 0, 1..) => "Switch: all that these minions come to is built in. \
-                                   Others may need the bridge."
+                (0, 0, 0, 1..) => "You can switch: everything that these minions use is built in. \
+                                 Other minions may need salt_bridge: true."
                     .into(),
-                (0, 0, 0, 0) => "Switch: everything is built in.".into(),
+                (0, 0, 0, 0) => "You can switch: everything is built in.".into(),
             };
 
         let format_places = |places: BTreeSet<(String, usize)>| {

@@ -8,7 +8,7 @@ use saltern_wire::function::Invocation;
 use std::sync::Arc;
 
 /// The suffix of the error message for a function call that might succeed in a real run.
-const OFFLINE_NOTE: &str = "(only a run on the minion can tell)";
+const OFFLINE_NOTE: &str = "(this can be checked only by a run on the minion)";
 
 /// A wrapper around the provider of execution functions for templates (a `Host`), used when
 /// templates are rendered only to be checked. It discards log messages and runs only permitted
@@ -37,7 +37,7 @@ impl Host for OfflineHost {
         let result = if (self.may_run)(&call.function) {
             self.host.call(call)
         } else {
-            Err(Error::other("it is not run here"))
+            Err(Error::other("this function is not run during an offline check"))
         };
 
         result.map_err(|error| {

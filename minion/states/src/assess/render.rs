@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 /// The state arguments that behave differently than in Salt, each with the message of its finding.
 const DIFFERING_ARGUMENTS: [(&str, &str); 2] = [
-    ("parallel", "parallel: states run one after the other"),
-    ("aggregate", "aggregate: only neighbouring pkg.installed are joined"),
+    ("parallel", "parallel is ignored: states run one after the other"),
+    ("aggregate", "aggregate combines only consecutive pkg.installed states"),
 ];
 
 /// A minion with its rendered pillar, and the names of the SLS that were rendered for it.
@@ -42,7 +42,8 @@ pub(super) fn render_trees(
     if minions.iter().all(|rendered| rendered.sls.is_empty())
         && input.files.read(BASE, TOP_FILE)?.is_some()
     {
-        let message = "no highstate was compiled: name minions that get states with --grains";
+        let message = "no highstate was checked, because the top file matches none of the \
+                       assessed minions; pass the grains of real minions with --grains";
         findings.add(
             Unknown,
             STATE_TREE,
@@ -231,7 +232,8 @@ fn select_from_top(
         all.into_iter().partition(|entry| entry.environment == input.environment.unwrap_or(BASE));
     for SlsSelection { environment, location, .. } in elsewhere {
         let message = format!(
-            "the environment '{environment}': assess the directories of each one with --saltenv"
+            "the environment '{environment}' was not checked; assess each environment's \
+             directories separately with --saltenv"
         );
         findings.add(Unknown, STATE_TREE, &location, message);
     }

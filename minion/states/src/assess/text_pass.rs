@@ -42,7 +42,11 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
                 Exposed,
                 PILLAR_TREE,
                 &exposure.location,
-                format!("'{}' decides who gets {}", exposure.target, exposure.sls),
+                format!(
+                    "'{}' decides who gets {}, but a minion can forge its grains; target by \
+                         minion id or label instead",
+                    exposure.target, exposure.sls
+                ),
             );
         }
     }
@@ -74,7 +78,10 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
             Differs,
             STATE_TREE,
             location,
-            format!("built-in states and functions go on using the built-in {function}"),
+            format!(
+                "built-in states and functions keep using the built-in {function}, not this \
+                     custom version"
+            ),
         );
     }
 
@@ -86,19 +93,27 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
 /// pillar tree.
 fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Findings) {
     match location.file.split('/').next().unwrap_or_default() {
-        "_grains" => findings.add(Bridge, tree, location, "grains in Python"),
+        "_grains" => {
+            findings.add(Bridge, tree, location, "custom grains in Python need `salt_bridge: true`")
+        }
         "_pillar" | "_tops" => findings.add(
             Bridge,
             tree,
             location,
-            "a module for masters: copy it into their extension_modules",
+            "this Python module runs on masters; copy it into their extension_modules directory",
         ),
-        dir if CustomModules::DIRS.contains(&dir) => {
-            findings.add(Bridge, tree, location, "a module in Python")
-        }
-        dir if UNSUPPORTED_MODULE_DIRS.contains(&dir) => {
-            findings.add(Refused, tree, location, format!("{dir} are not loaded"))
-        }
+        dir if CustomModules::DIRS.contains(&dir) => findings.add(
+            Bridge,
+            tree,
+            location,
+            "a custom module in Python needs `salt_bridge: true`",
+        ),
+        dir if UNSUPPORTED_MODULE_DIRS.contains(&dir) => findings.add(
+            Refused,
+            tree,
+            location,
+            format!("custom modules in {dir} are not supported and are not loaded"),
+        ),
         _ => {}
     }
 }
@@ -143,7 +158,7 @@ fn scan_file(
                     kind,
                     tree,
                     &location,
-                    format!("{description} needs Salt's own daemons"),
+                    format!("{description} is not supported, because it needs Salt's own daemons"),
                 );
             }
             not_built_in.push((location, description));
@@ -153,7 +168,13 @@ fn scan_file(
             && decides_by_grain(&tag)
             && !findings.has(Exposed, tree, &at(tag.line))
         {
-            findings.add(Exposed, tree, &at(tag.line), "a grain decides what is rendered here");
+            findings.add(
+                Exposed,
+                tree,
+                &at(tag.line),
+                "a grain decides what is rendered here, but a minion can forge \
+                                 its grains; use the minion id or a label for confidential data",
+            );
         }
     }
 

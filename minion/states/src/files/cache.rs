@@ -101,7 +101,8 @@ impl ObjectCache {
             file.set_len(0)?;
             if resumed_bytes == 0 {
                 return Err(io::Error::other(format!(
-                    "the master sent other bytes than those of object {id}"
+                    "the file downloaded from the master does not match its checksum (object \
+                     {id}); try again, and check the master's disk if this persists"
                 )));
             }
         }
@@ -151,7 +152,8 @@ impl Drop for ObjectCache {
             && self.grown_marker().exists()
             && let Err(error) = self.trim()
         {
-            tracing::warn!(%error, "{} cannot be cleaned up", self.dir.display());
+            tracing::warn!(%error, "cannot remove old files from the file cache {}; check the \
+                                 directory's permissions", self.dir.display());
         }
     }
 }

@@ -242,7 +242,10 @@ impl RemoteRevision {
     /// the recorded message.
     fn note_failure(&self, error: &io::Error) -> &String {
         self.failure.get_or_init(|| {
-            format!("files of revision {} cannot be fetched: {error}", self.commit.short())
+            format!(
+                "cannot fetch the files of revision {} from the masters: {error}",
+                self.commit.short()
+            )
         })
     }
 }

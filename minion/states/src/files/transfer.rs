@@ -231,7 +231,7 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
         offset = bytes;
     }
 
-    Err(io::Error::other("the minion changed masters too often meanwhile: try again"))
+    Err(io::Error::other("the minion switched masters too often during the upload; try again"))
 }
 
 /// Sends a file request to a master without waiting for the response.
@@ -264,5 +264,5 @@ fn wait_for_parts(pending: Pending<'_>) -> io::Result<Vec<ObjectPart>> {
 
 /// Returns the error for a response that does not match its request.
 pub(super) fn unexpected_response() -> io::Error {
-    io::Error::other("the master's answer does not fit the question")
+    io::Error::other("the master sent an unexpected response to a file request; this is a bug")
 }

@@ -36,7 +36,7 @@ pub const MASTER_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 pub const READS_MAX: usize = 16;
 
 /// The error message for a response that does not match its request.
-const UNEXPECTED_RESPONSE: &str = "the agent's answer does not fit the request";
+const UNEXPECTED_RESPONSE: &str = "the minion process sent an unexpected response; this is a bug";
 
 /// A master's response to a request, or the message that explains why there is none.
 pub type MasterResult = Result<CallResponse, String>;
@@ -141,7 +141,7 @@ impl Masters for InProcessMasters {
             futures::executor::block_on(task)
                 .ok()
                 .flatten()
-                .ok_or_else(|| "the minion is stopping".into())
+                .ok_or_else(|| "the minion is stopping; try again after it has restarted".into())
         })
     }
 }

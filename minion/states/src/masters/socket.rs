@@ -91,15 +91,17 @@ impl Masters for SocketMasters {
                 match sent.and_then(read_response) {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
-                        return Err("the minion stopped before it answered, \
-                                    so the function may or may not have run: \
-                                    call it again if that is safe"
-                            .into());
+                        return Err(
+                            "the minion stopped before it responded, so the function may or \
+                                 may not have run; call it again if that is safe"
+                                .into(),
+                        );
                     }
                     Err(error) if waited >= self.retry_timeout || !self.data_dir.is_dir() => {
                         return Err(format!(
-                            "the minion of {} does not answer ({error}): \
-                             start saltern-minion and call as its user, or pass --local",
+                            "cannot reach the minion with the data directory {}: {error}; start \
+                             saltern-minion and run this command as the same user, or pass \
+                             --local",
                             self.data_dir.display()
                         ));
                     }
@@ -139,7 +141,9 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
         match with_address(data_dir, UnixListener::bind) {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::error!(%error, "jobs get no files and no pillar until {FILE} can be made")
+                tracing::error!(%error, "cannot create the socket {FILE} in the data directory, \
+                                 so jobs \
+                                 cannot fetch files or pillar; retrying")
             }
         }
         tokio::time::sleep(BIND_RETRY_DELAY).await;
@@ -149,7 +153,7 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
     let relay = &relay;
     let serve_one = |accepted: io::Result<(tokio::net::UnixStream, _)>| async move {
         if let Err(error) = async { serve_connection(accepted?.0, relay).await }.await {
-            tracing::debug!(%error, "a call of a function was not relayed");
+            tracing::debug!(%error, "cannot forward a function's request to the master");
             tokio::time::sleep(RETRY_DELAY).await;
         }
     };

@@ -180,7 +180,9 @@ impl Engine {
         // which the state was declared.
         let name = format!("{}.{}", state.module, python_str(&state.chunk["fun"]));
         let cannot_react = || {
-            FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"))
+            FunctionError::Failed(format!(
+                "{name} does not support watch or listen; use onchanges instead"
+            ))
         };
         let function = find_state(&name).ok_or_else(cannot_react)?;
 

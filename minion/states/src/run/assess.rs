@@ -26,7 +26,9 @@ impl Masters for StubAgent {
             Request::Agent(call) if call.function == "mine.get" => {
                 Ok(Response::Agent(Ok(Map::new().into())))
             }
-            Request::Agent(_) | Request::Master(_) => Err("no master is asked".into()),
+            Request::Agent(_) | Request::Master(_) => {
+                Err("masters are not contacted during an assessment".into())
+            }
         })
     }
 }

@@ -44,7 +44,11 @@ pub(super) fn succeeds(
     match modules::call(host, &call) {
         Ok(returned) => Ok(Some(returned.value == 0)),
         Err(FunctionError::Failed(cause)) => {
-            tracing::warn!(cause = secrets.mask(&cause), "the command of a condition did not run");
+            tracing::warn!(
+                cause = secrets.mask(&cause),
+                "cannot run the command of an onlyif, unless or check_cmd \
+                                 condition; check the command and its user"
+            );
             Ok(None)
         }
         Err(failure @ FunctionError::Arguments(_)) => Err(failure),

@@ -322,7 +322,9 @@ impl RunContext {
     /// because they may quote a pillar value and job returns are stored and shown to other users.
     fn pillar_failure(&self, mut error: saltern_sls::Error) -> FunctionError {
         if self.templates.context.job.is_some() && !error.location.file.is_empty() {
-            error.message = "`salt-call pillar.ls` on the minion tells why".into();
+            error.message = "details are hidden because they may contain pillar values; run \
+                             `salt-call pillar.ls` on the minion to see them"
+                .into();
         }
         FunctionError::Failed(format!("Pillar failed to render: {error}"))
     }
@@ -353,7 +355,8 @@ impl RunContext {
 
         if is_binary(&value) {
             return Err(FunctionError::Failed(format!(
-                "{} gave binary data, which functions cannot take: use a source file",
+                "{} returned binary data, which cannot be passed to a function; use a source file \
+                 instead",
                 call.function
             )));
         }
@@ -481,11 +484,16 @@ impl saltern_sls::Host for TemplateHost {
     /// Fails if the function fails or the run has ended. Also fails if the function is not allowed
     /// in a trial rendering, which renders a template in advance without changing the host.
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
-        let host = HOST
-            .with_borrow(Weak::upgrade)
-            .ok_or_else(|| saltern_sls::Error::other("the run is over"))?;
+        let host = HOST.with_borrow(Weak::upgrade).ok_or_else(|| {
+            saltern_sls::Error::other(
+                "a template called a function after its state run had ended; this \
+                                 is a bug",
+            )
+        })?;
         if !TrialRendering::allows_call(&host.run_data(), &call.function) {
-            return Err(saltern_sls::Error::other("it is not run on trial"));
+            return Err(saltern_sls::Error::other(
+                "this function is not run while a template is checked in advance",
+            ));
         }
 
         // Record calls that may change the host, so that a dry run can report them.

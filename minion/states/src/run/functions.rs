@@ -117,7 +117,7 @@ impl Engine {
 
         if let Some(pillar) = args.get("pillar") {
             let pillar = pillar.as_object().ok_or_else(|| {
-                ArgumentError("pillar has to be a mapping, like '{port: 80}'".into())
+                ArgumentError("argument pillar must be a mapping, such as '{port: 80}'".into())
             })?;
             self.run_context.pillar_override.replace(pillar.clone());
         }
@@ -132,7 +132,7 @@ impl Engine {
         // for `state.sls` does not allow a highstate.
         for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
             if needed && args.get(name).is_none() {
-                return Err(ArgumentError(format!("{name} is missing")).into());
+                return Err(ArgumentError(format!("missing required argument {name}")).into());
             }
         }
 
@@ -230,7 +230,8 @@ impl Engine {
                 let selection = self.select_sls(renderer, args)?;
                 if selection.is_empty() && !verb.starts_with("show_") {
                     return Err(refuse(format!(
-                        "No top file gives states to {}: add it to top.sls, or name an SLS",
+                        "No top file assigns states to minion {}; add the minion to top.sls, or \
+                         specify an SLS name",
                         self.host.context.id
                     )));
                 }

@@ -40,7 +40,8 @@ impl RunLock {
         let path = data_dir.join(FILE);
         let lock_error = |error: io::Error| {
             FunctionError::Failed(format!(
-                "{} cannot be locked: {error}; run as root, or set data_dir",
+                "cannot lock {} for the state run: {error}; run as root, or set data_dir to a \
+                 writable directory",
                 path.display()
             ))
         };
@@ -102,7 +103,7 @@ impl RunLock {
                 .lines()
                 .next()
                 .and_then(Result::ok)
-                .unwrap_or_else(|| "States are running".into()),
+                .unwrap_or_else(|| "Another state run is in progress".into()),
         ))
     }
 

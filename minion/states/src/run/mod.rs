@@ -100,7 +100,10 @@ pub async fn run(
 
     // There is no result if the thread could not be started or has panicked.
     let result = result.unwrap_or_else(|| {
-        Err(FunctionError::Failed(format!("{function} did not finish: see the minion's log")))
+        Err(FunctionError::Failed(format!(
+            "{function} stopped with an internal error; see the minion's log \
+                                 for the cause"
+        )))
     });
     let elapsed = clock.monotonic().saturating_sub(started);
     modules::outcome(&function, result, cast::millis(elapsed))

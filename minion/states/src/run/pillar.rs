@@ -82,7 +82,8 @@ impl RunContext {
         if let Err(error) = self.secrets.save() {
             tracing::warn!(
                 %error,
-                "what this run made of secrets will not be masked in later jobs"
+                "cannot save the values that this run derived from secrets, so later jobs will \
+                 not mask them; check that the data directory is writable"
             );
         }
 
@@ -109,7 +110,7 @@ fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, Strin
             return decode(&bytes).map_err(|error| error.to_string());
         }
     }
-    Err("it changed each time that it was being fetched".into())
+    Err("the pillar kept changing while it was being fetched; try again".into())
 }
 
 /// Downloads the encoded pillar part by part. Returns `None` if the parts do not match the digest,
@@ -137,14 +138,16 @@ fn request_part(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar
     for _ in 0..PENDING_MAX {
         let CallResponse::Pillar(part) = masters.send_and_wait(Call::Pillar(request.clone()))?
         else {
-            return Err("the master's answer is no pillar".into());
+            return Err(
+                "the master sent an unexpected response to a pillar request; this is a bug".into(),
+            );
         };
         if part != PillarPart::PENDING {
             return Ok(part);
         }
     }
 
-    Err("the master is still rendering it after ten minutes: run in batches, \
-         or look for a slow ext_pillar"
+    Err("timed out after 10 min waiting for the master to render the pillar; run the job in \
+         batches, or check for a slow ext_pillar"
         .into())
 }

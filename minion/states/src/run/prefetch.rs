@@ -190,8 +190,8 @@ impl Engine {
         }
 
         Err(io::Error::other(format!(
-            "The masters have no environment '{environment}': \
-             give them a tree with `saltern files push`, or set `file_client: local`"
+            "The masters have no environment '{environment}'; publish a state tree with `saltern \
+             files push`, or set `file_client: local` on the minion"
         )))
     }
 

@@ -22,12 +22,19 @@ pub(super) fn push(
         &call.arguments,
         &call.keywords,
     )?;
-    let masters = masters.ok_or_else(|| failed("cp.push needs a master: leave out --local"))?;
+    let masters = masters.ok_or_else(|| {
+        failed(
+            "cp.push needs a master; run it without --local on a minion that \
+                                 is connected to one",
+        )
+    })?;
     let path = args.required_text("path")?;
     if !path.starts_with('/') || path.split('/').any(|name| name == "..") {
-        return Err(
-            ArgumentError(format!("path {path:?} has to be absolute, and without `..`")).into()
-        );
+        return Err(ArgumentError(format!(
+            "invalid path {path:?}: it must be absolute and must not contain \
+                                 `..`"
+        ))
+        .into());
     }
 
     // Choose the name under which the master stores the file.
@@ -49,7 +56,7 @@ pub(super) fn push(
     if args.flag("remove_source", false)? {
         if version() != version_before {
             return Err(failed(format!(
-                "{path} changed while it was pushed, and is not removed: push it again"
+                "{path} changed during the upload, so it was not removed; push it again"
             )));
         }
         host.remove(&path)?;

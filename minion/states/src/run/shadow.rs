@@ -60,7 +60,7 @@ impl Engine {
             .find(|(a, b)| a != b)
         {
             differences.push(format!(
-                "{}: Salt runs {} before it",
+                "{}: the order differs, Salt runs {} before this state",
                 describe_state(tag, &ours[tag]),
                 describe_state(salt_tag, &ours[salt_tag])
             ));
@@ -90,9 +90,9 @@ impl Engine {
             output.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
         printed["local"].as_object().cloned().ok_or_else(|| {
             failed(format!(
-                "stock Salt gave no states ({python}, exit code {}): \
-                 its `salt-call state.apply test=True` tells why; \
-                 see salt_python and salt_config_dir",
+                "stock Salt returned no state results ({python}, exit code {}); run Salt's own \
+                 `salt-call state.apply test=True` to see why, and check salt_python and \
+                 salt_config_dir",
                 output.retcode
             ))
         })
@@ -112,9 +112,9 @@ fn describe_state(tag: &str, state: &Value) -> String {
 fn describe_difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
     let [salt_verdict, our_verdict] =
         [salt, ours].map(|state| match state.map(|state| &state["result"]) {
-            None => "does not have it",
-            Some(Value::Null) => "would change it",
-            Some(Value::Bool(true)) => "would leave it",
+            None => "does not have this state",
+            Some(Value::Null) => "would make changes",
+            Some(Value::Bool(true)) => "would make no changes",
             Some(_) => "fails",
         });
 
@@ -136,8 +136,12 @@ fn describe_difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<Str
         );
     }
 
-    (!differing.is_empty())
-        .then(|| format!("both would change it, with another {}", differing.join(" and ")))
+    (!differing.is_empty()).then(|| {
+        format!(
+            "Salt and Saltern would both make changes, but differ in {}",
+            differing.join(" and ")
+        )
+    })
 }
 
 /// Compares Salt's and Saltern's predicted changes to one file, and returns the keys that differ,

@@ -99,7 +99,7 @@ impl Engine {
         // Custom Python grains always need the bridge. A template would not fail without them, but
         // would silently treat them as unset.
         errors.extend(
-            custom_python.grains().map(|location| location.needs_bridge("a module of grains")),
+            custom_python.grains().map(|location| location.needs_bridge("a custom grains module")),
         );
         let needs_salt = !errors.is_empty();
 
@@ -139,9 +139,10 @@ impl Engine {
                 .state_needs_salt
                 .push(needs_bridge(format!("the state function '{name}' of {location}"))),
             (None, None) if DAEMON_STATE_MODULES.contains(&state.module.as_str()) => {
-                problems
-                    .fatal
-                    .push(refuse(format!("the state function '{name}' needs Salt's own daemons")));
+                problems.fatal.push(refuse(format!(
+                    "the state function '{name}' is not supported, because it needs \
+                                 Salt's own daemons"
+                )));
             }
             (None, None) => {
                 problems.state_needs_salt.push(needs_bridge(format!("the state function '{name}'")))
@@ -175,9 +176,12 @@ impl Engine {
                 && !function.is_some_and(|function| function.has_parameter(key))
         };
         let unsupported = UNSUPPORTED_ARGUMENTS.iter().filter(is_set);
-        problems.fatal.extend(
-            unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))),
-        );
+        problems.fatal.extend(unsupported.map(|key| {
+            refuse(format!(
+                "the global argument '{key}' is not supported; remove it from the \
+                                 state"
+            ))
+        }));
 
         // Check the execution functions that `module.run`, conditions and slots call.
         for (names, errors) in [

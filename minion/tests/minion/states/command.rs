@@ -230,7 +230,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "binary data as 'contents' is not built in",
         "a.sls:8: the template engine 'mako'",
         "lvm.fullversion",
-        "_grains/rack.py:1: a module of grains is not built in",
+        "_grains/rack.py:1: a custom grains module is not built in",
     ];
 
     // The call must exit with 1 and report all of the problems.
@@ -251,11 +251,11 @@ fn errors_name_the_mistake_and_the_remedy() {
     ]);
 
     // Mistakes in the state tree. Each check gives the call, its exit code and parts of its output.
-    sandbox.assert_fails("state.apply", 1, &["No top file gives states to web-1"]);
+    sandbox.assert_fails("state.apply", 1, &["No top file assigns states to minion web-1"]);
     sandbox.assert_fails(
         "state.apply a",
         2,
-        &["file.absent cannot react to watch or listen; use onchanges"],
+        &["file.absent does not support watch or listen; use onchanges instead"],
     );
     sandbox.assert_fails("state.apply escape", 1, &["non-existing template"]);
     sandbox.assert_fails(
@@ -267,24 +267,24 @@ fn errors_name_the_mistake_and_the_remedy() {
     sandbox.assert_fails(
         "state.apply again",
         1,
-        &["again.sls:1: templates render each other more than"],
+        &["again.sls:1: templates that render other templates exceed the nesting limit"],
     );
 
     // Mistakes in the arguments, and a pillar value that cannot be returned.
-    sandbox.assert_fails("state.sls mods=None", 1, &["mods is missing"]);
+    sandbox.assert_fails("state.sls mods=None", 1, &["missing required argument mods"]);
     sandbox.assert_fails(
         "state.apply a pillarenv=typo",
         5,
-        &["the pillar has no environment 'typo'"],
+        &["pillar environment 'typo' not found"],
     );
     sandbox.assert_fails("state.sls_id b a", 1, &["No matches for ID 'b'"]);
-    sandbox.assert_fails("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
-    sandbox.assert_fails("pillar.get key", 1, &["gave binary data"]);
+    sandbox.assert_fails("state.apply a pillar=5", 1, &["pillar must be a mapping, such as"]);
+    sandbox.assert_fails("pillar.get key", 1, &["returned binary data"]);
     sandbox.assert_fails("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
     sandbox.assert_fails(
         "--data-dir /dev/null/x state.apply a",
         1,
-        &["cannot be locked", "run as root, or set data_dir"],
+        &["cannot lock", "run as root, or set data_dir"],
     );
 
     // `mine.get` works without masters, but fails if masters are configured and `--local` bypasses
@@ -299,10 +299,10 @@ fn errors_name_the_mistake_and_the_remedy() {
     sandbox.assert_fails(
         "state.apply",
         78,
-        &["file_roots: base", "is not a list of absolute paths"],
+        &["file_roots: base", "must be a list of absolute paths"],
     );
     sandbox.write("minion.yaml", "file_client: near");
-    sandbox.assert_fails("state.apply", 78, &["neither local nor remote"]);
+    sandbox.assert_fails("state.apply", 78, &["expected local or remote"]);
 }
 
 #[test]

@@ -59,7 +59,7 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
         "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"
     ))?;
     proxied.shell.retry(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
-    proxied.shell.retry("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
+    proxied.shell.retry("grep 'set .publish_port. if it is forwarded' $LAB/minion-5/log")?;
 
     let survivors = proxied.kill_the_leader_during_a_burst().await?;
 

@@ -32,13 +32,13 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
             "secret",
             "{{ secret('db/password') }}: test.nop",
             "secret.sls:2",
-            "no secret 'db/password'",
+            "secret 'db/password' does not exist",
         ),
         (
             "sops",
             "sops:\n  mac: ENC[x]",
             "sops.sls:1",
-            "sops is decrypted only in the pillar of masters",
+            "only masters decrypt sops, and only in the pillar",
         ),
         ("mine", "{% do salt['mine.get']('a:b', 'leak', 'pillar') %}", "mine.sls:2", "mine.get"),
     ];
@@ -64,7 +64,7 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
         (
             "a: b\nsops:\n  hc_vault: [a]\n  mac: ENC[x]",
             "gold.sls:1",
-            "would call a server for 'hc_vault'",
+            "the key type 'hc_vault' is not allowed",
         ),
         ("a: 1\n{{ 'a' }}: 2", "gold.sls:2", "conflicting ID 'a'"),
         ("a: {{ salt['cmd.run']('touch $LAB/started') }}", "gold.sls:1", "pillar_host_access"),

@@ -104,7 +104,7 @@ fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
     let bomb: String =
         (1..40).map(|level| format!("l{level}: &l{level} [*l{0}, *l{0}]\n", level - 1)).collect();
     for (careless, expected) in [
-        ("include: [db]", "db.sls:3: no secret 'db/password' is given"),
+        ("include: [db]", "db.sls:3: secret 'db/password' does not exist or is not given"),
         (
             "tier: {{ grains.tier ~ '\\ninclude: [db]' }}",
             "gold.sls:1: `saltern pillar show minion-2` tells why",
@@ -132,7 +132,7 @@ fn by_jobs(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
 
     let request =
         PillarRequest { environment: Some("minion-1".parse()?), ..PillarRequest::default() };
-    ensure_refused(thief, Call::Pillar(request), "has no environment")
+    ensure_refused(thief, Call::Pillar(request), "pillar environment 'minion-1' not found")
 }
 
 /// Checks that minion-2 can read the state tree through the file server, but not the pillar tree or

@@ -130,7 +130,7 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "! salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run",
         0,
-        &["with a secret in it, which the mine"],
+        &["to the mine, because it contains a secret"],
     )?;
     are_masked_while_their_run_lasts(lab)?;
     read_everything(lab)?;

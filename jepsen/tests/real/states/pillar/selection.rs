@@ -248,7 +248,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
 
     // A withheld environment is an explicit error. An admin may still choose pillar and
     // environment.
-    ensure!(request_pillar(&lab, None, Some("dev"))?.contains("does not name the environment"));
+    ensure!(request_pillar(&lab, None, Some("dev"))?.contains("top.sls in base does not list it"));
     set_grain(&lab, "fqdn", "restored", "restored")?;
     lab.check_output(
         &format!("salt minion-2 pillar.items unmask=True {FORGED_PILLAR}"),

@@ -36,7 +36,7 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     lab.shell.check_output(
         &format!("{call} state.apply web"),
         1,
-        &["does not answer", "pass --local"],
+        &["cannot reach the minion", "pass --local"],
     )?;
     Ok(swarm.quit().await?)
 }
@@ -197,12 +197,12 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
         ("hash_file /a/web-1", 0, &sum),
         ("hash_file salt://large", 0, &sum),
         ("get_file salt://absent /a", 1, ""),
-        ("get_file salt://../pillar/top.sls /a", 1, "may lead out of the file root"),
+        ("get_file salt://../pillar/top.sls /a", 1, "could lead outside the file root"),
         ("is_cached 'salt://x?saltenv=../..'", 1, "invalid environment name"),
         ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
         ("get_dir /etc /srv", 1, "a directory can only come from salt://"),
         ("recv_chunked /torn %", 1, "chunk is no base64"),
-        ("push srv", 1, "has to be absolute, and without"),
+        ("push srv", 1, "must be absolute and must not contain"),
         ("get_url salt://only dest=None saltenv=dev", 0, "of dev"),
         ("cache_file salt://top.sls", 0, "/files/base/top.sls"),
         ("is_cached salt://top.sls", 0, "/files/base/top.sls"),

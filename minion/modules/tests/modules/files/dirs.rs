@@ -76,7 +76,7 @@ fn destructive_or_invalid_path_states_fail_without_changes() {
         (
             "file.directory",
             json!({"name": "/d", "max_depth": -1}),
-            "has to be a whole number in its range",
+            "must be an integer in the supported range",
         ),
         ("file.symlink", link.clone(), "File exists where the symlink /f should be"),
         (

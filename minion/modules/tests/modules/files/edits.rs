@@ -42,10 +42,18 @@ fn editing_a_missing_file_passes_a_dry_run_but_fails_a_real_run() {
 fn wrong_edits_are_refused() {
     let host = Sandbox::new(r"printf '%060d' 0 >f; printf 'a\0' >binary");
     for (state, arguments, expected_error) in [
-        ("file.replace", json!({"pattern": "(", "repl": ""}), "is no regular expression"),
-        ("file.replace", json!({"pattern": "0", "repl": r"\1"}), "has an unknown escape or group"),
+        ("file.replace", json!({"pattern": "(", "repl": ""}), "invalid regular expression"),
+        (
+            "file.replace",
+            json!({"pattern": "0", "repl": r"\1"}),
+            "contains an unknown escape or group",
+        ),
         ("file.replace", json!({"pattern": "0", "repl": null}), "repl is missing"),
-        ("file.replace", json!({"pattern": "0", "repl": "", "flags": ["G"]}), "is no flag: use"),
+        (
+            "file.replace",
+            json!({"pattern": "0", "repl": "", "flags": ["G"]}),
+            "invalid regular expression flag",
+        ),
         (
             "file.replace",
             json!({"pattern": r"(0|00)+\1(?!0|$)", "repl": ""}),

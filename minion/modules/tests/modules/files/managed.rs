@@ -82,22 +82,22 @@ fn invalid_arguments_and_sources_fail_before_anything_is_written() {
     for (arguments, expected_error) in [
         (json!({"name": "f"}), "is not an absolute path. Usage: file.managed(name, source=None, "),
         (json!({"name": "/srv"}), "Specified target /srv is a directory"),
-        (json!({"name": "/pipe", "contents": "x"}), "it is no regular file"),
+        (json!({"name": "/pipe", "contents": "x"}), "not a regular file"),
         (json!({"mode": "rwx"}), "has to be a mode such as '0644'"),
         (json!({"contents": "x", "user": "no-such"}), "is not available: create it first"),
-        (json!({"contents": "x", "source": "/f"}), "exclude each other: leave one out"),
+        (json!({"contents": "x", "source": "/f"}), "cannot be used together; remove one of them"),
         (json!({"contents": "", "allow_empty": false}), "would result in empty contents"),
         (json!({"contents_pillar": "no"}), "Pillar no does not exist"),
-        (json!({"contents_grains": [{}]}), "is none: put it in quotes"),
+        (json!({"contents_grains": [{}]}), "must be a list of strings, but contains"),
         (json!({"contents": "é", "encoding": "ascii"}), "The encoding has no 'é'"),
         (json!({"contents": "x", "encoding": "morse"}), "is no known encoding"),
-        (json!({"contents": "x", "template": "mako"}), "is not supported: use jinja"),
+        (json!({"contents": "x", "template": "mako"}), "for argument template; use jinja"),
         (json!({"contents": "x", "template": "jinja", "context": "x"}), "must be formed as a dict"),
         (json!({"contents": "x", "check_cmd": "grep -c y"}), "check_cmd execution failed\n0"),
         (json!({"attrs": "-R"}), "has an unknown flag"),
         (json!({"source": "salt://no"}), "not found in saltenv 'base'"),
-        (json!({"source": "salt://../f"}), "may lead out of the file root"),
-        (json!({"source": "s3://a/b"}), "is no source: use salt://"),
+        (json!({"source": "salt://../f"}), "could lead outside the file root"),
+        (json!({"source": "s3://a/b"}), "; use salt://, https://"),
         (json!({"source": "/no"}), "Local file source /no does not exist"),
         (json!({"source": ["salt://no", "/no"]}), "none of the specified sources were found"),
     ] {
@@ -158,7 +158,7 @@ fn a_download_needs_its_hash_and_happens_once() {
     host.assert_fails_unchanged(
         MANAGED,
         with(&file, json!({"source_hash": "md5=12"})),
-        "gives no hash: write",
+        "no hash found in source_hash",
     );
     host.assert_fails_unchanged(
         MANAGED,
@@ -214,7 +214,7 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
         host.assert_fails_unchanged(
             MANAGED,
             with(&file, wrong),
-            "is no good signature by the keys",
+            "is not a valid signature by the required keys",
         );
     }
 

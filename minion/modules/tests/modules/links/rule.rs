@@ -157,7 +157,7 @@ fn a_users_link_may_not_lead_through_a_link_in_proc() {
     assert_eq!(host.read_text(sandbox.real_path("/ada/direct/f")), Ok(Some("mine\n".into())));
 
     let refusal = host.read(sandbox.real_path("/ada/detour/f")).expect_err("refused").to_string();
-    assert!(refusal.contains("leads through the kernel's link"), "{refusal}");
+    assert!(refusal.contains("through the /proc link"), "{refusal}");
 }
 
 #[test]

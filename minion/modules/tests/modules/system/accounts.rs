@@ -64,7 +64,7 @@ fn arguments_that_would_harm_an_account_are_rejected() {
     host.assert_fails_unchanged(
         "user.present",
         json!({"name": "eve", "password": "a\nroot:b"}),
-        "password has to be a single line",
+        "password must be a single line",
     );
     host.assert_fails_unchanged(
         "user.present",

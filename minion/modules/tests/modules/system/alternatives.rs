@@ -48,7 +48,7 @@ fn functions_add_select_and_remove_alternatives() {
     for (line, expected_error) in [
         ("set letter /high", "not registered"),
         ("display other", "no alternatives for other"),
-        ("install letter /letter /low first", "priority has to be a whole number"),
+        ("install letter /letter /low first", "priority must be an integer"),
         ("show_link ../status", "is not valid as name"),
         ("remove letter --all", "is not an absolute path"),
     ] {

@@ -43,7 +43,7 @@ fn a_process_is_found_and_signalled() {
 
     assert_eq!(child.wait().expect("the shell exits").signal(), Some(9));
     host.assert_call_fails("ps.proc_info 99999999", "There is no process 99999999");
-    host.assert_call_fails("ps.proc_info -1", "whole number");
+    host.assert_call_fails("ps.proc_info -1", "must be an integer");
     host.assert_call_fails("ps.pgrep ''", "an empty pattern fits every process");
 }
 

@@ -12,7 +12,7 @@ fn a_missing_client_program_fails_a_real_run_instead_of_meaning_absent() {
                   iptables.chain_absent gem.removed supervisord.dead";
     for state in states.split(' ') {
         assert_eq!(host.run(state, &json!({"name": "a"}), true).result, None, "{state}");
-        host.assert_fails_unchanged(state, json!({"name": "a"}), "install it");
+        host.assert_fails_unchanged(state, json!({"name": "a"}), "the program is installed");
     }
     host.assert_fails_unchanged(
         "debconf.set",
@@ -61,15 +61,15 @@ fn wrong_arguments_are_refused_with_the_usage() {
         (
             "docker_container.running",
             json!({"image": "a", "env": "A=1", "environment": "A=2"}),
-            "exclude each other",
+            "cannot be used together",
         ),
-        (
-            "docker_container.running",
-            json!({"image": "a", "priviliged": true}),
-            "it has no parameter",
-        ),
+        ("docker_container.running", json!({"image": "a", "priviliged": true}), "unknown argument"),
         ("docker_image.absent", json!({"name": "../containers/a"}), "is no reference to an image"),
-        ("docker_network.present", json!({"ipam_pools": [{"gateway": "a"}]}), "subnet is missing"),
+        (
+            "docker_network.present",
+            json!({"ipam_pools": [{"gateway": "a"}]}),
+            "missing required argument subnet",
+        ),
         (
             "file.keyvalue",
             json!({"name": "/a", "key": "a"}),
@@ -85,11 +85,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ("kmod.present", json!({"name": "-r"}), "is not valid as a module"),
         ("mount.mounted", with(&tmpfs, json!({"device": ""})), "device is missing"),
         ("mount.mounted", with(&tmpfs, json!({"match_on": "size"})), "match_on takes"),
-        (
-            "mount.mounted",
-            with(&tmpfs, json!({"opts": "a\n/dev/b /etc"})),
-            "has to be a single line",
-        ),
+        ("mount.mounted", with(&tmpfs, json!({"opts": "a\n/dev/b /etc"})), "must be a single line"),
         ("mysql_database.absent", json!({"name": "mysql"}), "holds the server's users"),
         (
             "mysql_grants.present",
@@ -112,13 +108,13 @@ fn wrong_arguments_are_refused_with_the_usage() {
             json!({"object_name": "a", "object_type": "table"}),
             "a group takes no privileges",
         ),
-        ("postgres_user.present", json!({"name": "a\n\\! id"}), "has to be a single line"),
+        ("postgres_user.present", json!({"name": "a\n\\! id"}), "must be a single line"),
         ("supervisord.running", json!({"name": "a b"}), "is not valid as name"),
         ("webutil.user_exists", json!({"htpasswd_file": "/a"}), "password is missing"),
         (
             "webutil.user_exists",
             json!({"htpasswd_file": "/a", "password": "a", "options": "c"}),
-            "is not among",
+            "unsupported option",
         ),
     ] {
         let arguments = with(&json!({"name": "a"}), arguments);

@@ -259,7 +259,11 @@ fn a_cron_job_is_found_again_by_its_identifier() {
 fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
     let host = host("Debian", "mkdir -p run/systemd/system");
     for (state, arguments, expected_error) in [
-        ("pkg.installed", json!({"name": "-oDPkg::Pre-Invoke::=id"}), "and no hyphen in front"),
+        (
+            "pkg.installed",
+            json!({"name": "-oDPkg::Pre-Invoke::=id"}),
+            "and do not begin with a hyphen",
+        ),
         ("pkg.installed", json!({"name": "openssh-server-"}), "is no name of a package"),
         ("pkg.installed", json!({"name": "a", "version": "1 b"}), "is not valid as a version"),
         ("pkg.installed", json!({"name": "a", "pkgs": [["b"]]}), "an item of pkgs is a name"),
@@ -273,7 +277,7 @@ fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
         (
             "pkg.purged",
             json!({"name": "a", "pkgs": ["a"], "sources": [{"a": "/a"}]}),
-            "exclude each other",
+            "cannot be used together",
         ),
         ("service.running", json!({"name": "/tmp/own.service"}), "is not valid as name"),
         (
@@ -282,7 +286,7 @@ fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
             "the parameter is called enable",
         ),
         ("service.dead", json!({"name": "*"}), "is not valid as name"),
-        ("cron.present", json!({"name": "a\n* * * * * b"}), "has to be a single line"),
+        ("cron.present", json!({"name": "a\n* * * * * b"}), "must be a single line"),
         ("cron.present", json!({"name": "a", "dayweek": "* b;"}), "is not valid as dayweek"),
         (
             "pip.installed",

@@ -68,7 +68,7 @@ fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
     host.assert_in_sync("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
     for (overrides, expected_error) in [
         (json!({"user": "nonesuch"}), "User nonesuch does not exist"),
-        (json!({"comment": "a\nssh-rsa EEEE"}), "has to be a single line"),
+        (json!({"comment": "a\nssh-rsa EEEE"}), "must be a single line"),
         (json!({"options": ["ssh-rsa EEEE"]}), "or its options lack quotes"),
         (json!({"name": "A!"}), "is no public key in Base64"),
         (json!({"enc": "rot13"}), "is no type of key"),

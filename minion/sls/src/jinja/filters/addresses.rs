@@ -56,9 +56,10 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
     add_filter(environment, &["network_hosts"], |value, _| {
         match parse_subnet(&python_str(&value))? {
-            net if host_bits(net) > HOST_BITS_MAX => {
-                Err(template_error(format!("{net} has too many hosts to list them")))
-            }
+            net if host_bits(net) > HOST_BITS_MAX => Err(template_error(format!(
+                "network {net} has too many hosts for network_hosts to list; use \
+                                 a smaller network"
+            ))),
             net => Ok(list_of(net.hosts().map(|host| host.to_string()))),
         }
     });
@@ -66,7 +67,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
 /// Parses an IP network or a single address, and fails with a template error if `text` is neither.
 pub(in crate::jinja) fn parse_subnet(text: &str) -> Result<IpNet> {
-    parse_network(text).ok_or_else(|| template_error(format!("'{text}' is no network")))
+    parse_network(text).ok_or_else(|| {
+        template_error(format!("invalid IP network '{text}'; use a form such as 10.0.0.0/24"))
+    })
 }
 
 fn host_bits(net: IpNet) -> u8 {

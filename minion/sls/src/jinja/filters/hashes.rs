@@ -46,7 +46,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
     add_filter(environment, &["base64_decode"], |value, _| {
         let decoded = crate::data::yaml::decode_base64(&python_str(&value))
-            .ok_or_else(|| template_error("the text is not base64"))?;
+            .ok_or_else(|| template_error("base64_decode: the input is not valid Base64"))?;
 
         // The result is a string if it is valid UTF-8, and bytes otherwise.
         Ok(String::from_utf8(decoded)
@@ -76,7 +76,7 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
         "sha512" => hex::encode(Sha512::digest(bytes)),
         other => {
             return Err(template_error(format!(
-                "the digest '{other}' is none of md5, sha1, sha256, sha512"
+                "unsupported hash algorithm '{other}'; use md5, sha1, sha256 or sha512"
             )));
         }
     }))

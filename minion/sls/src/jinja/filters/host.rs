@@ -23,7 +23,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
     add_host_filter(&["strftime", "date_format"], |host, value, arguments| {
         let time = parse_time(host.now(), &value)
-            .map_err(|cause| template_error(format!("'{value}' is no date: {cause}")))?;
+            .map_err(|cause| template_error(format!("invalid date '{value}': {cause}")))?;
         strftime(&time, &arguments.text_or(0, "format", "%Y-%m-%d"))
     });
 
@@ -37,7 +37,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_host_filter(&["random_shuffle"], |host, value, arguments| {
         if arguments.truthy(0, "seed").is_some() {
             return Err(template_error(
-                "random_shuffle with a seed needs Python's generator, which is not built in",
+                "random_shuffle with a seed is not supported, because it needs Python's random \
+                 generator; remove the seed",
             ));
         }
 
@@ -81,7 +82,12 @@ pub(in crate::jinja) fn random_string(host: &dyn Host, arguments: &Arguments) ->
     let alphabet: Vec<char> = arguments.text_or(1, "chars", &default_chars).chars().collect();
     let drawn: Option<String> =
         (0..arguments.number(0, "length", 20)).map(|_| pick_random(host, &alphabet)).collect();
-    drawn.map(Value::from).ok_or_else(|| template_error("there are no characters to choose from"))
+    drawn.map(Value::from).ok_or_else(|| {
+        template_error(
+            "cannot generate a random string: the set of allowed characters \
+                                 is empty",
+        )
+    })
 }
 
 /// Returns a random element of `items`, or `None` if there are none.

@@ -64,10 +64,14 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             arguments.get(0, "d").map(|separator| python_str(&separator)).unwrap_or_default();
         let attribute = arguments.get(1, "attribute");
         let part = |item: Value| match &attribute {
-            Some(name) => lookup_path(&item, name, ".")
-                .map(|part| python_str(&part))
-                .ok_or_else(|| template_error(format!("no attribute {name}"))),
-            None if item.is_undefined() => Err(template_error("an item to join is undefined")),
+            Some(name) => {
+                lookup_path(&item, name, ".").map(|part| python_str(&part)).ok_or_else(|| {
+                    template_error(format!("cannot join the list: an item has no attribute {name}"))
+                })
+            }
+            None if item.is_undefined() => {
+                Err(template_error("cannot join the list: an item is undefined"))
+            }
             None => Ok(python_str(&item)),
         };
 
@@ -106,7 +110,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["dictsort"], |value, arguments| {
         if value.kind() != ValueKind::Map {
             return Err(template_error(format!(
-                "dictsort takes a dictionary, not {}",
+                "dictsort needs a dictionary, not {}",
                 value.kind()
             )));
         }
@@ -202,10 +206,9 @@ fn add_selection_filters(environment: &mut Environment<'_>) {
         add_filter(environment, &[name], move |value, _| {
             let mut items = iterate(&value)?;
             sort(&mut items, Value::clone, reverse)?;
-            items
-                .into_iter()
-                .next()
-                .ok_or_else(|| template_error(format!("{name} of an empty list")))
+            items.into_iter().next().ok_or_else(|| {
+                template_error(format!("cannot apply the filter {name} to an empty list"))
+            })
         });
     }
 

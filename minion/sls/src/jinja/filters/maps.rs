@@ -82,7 +82,10 @@ fn update_nested_key(
     let mut current = root.clone();
     while let Some(key) = keys.next() {
         let map = current.downcast_object::<Map>().ok_or_else(|| {
-            template_error(format!("there is no dictionary for '{key}' of '{path}'"))
+            template_error(format!(
+                "cannot set the key '{key}' of '{path}': its parent is not a \
+                                 dictionary"
+            ))
         })?;
         let old = map.get(&key.into()).filter(|old| !old.is_none());
         current = match keys.peek() {

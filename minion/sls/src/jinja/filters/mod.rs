@@ -184,9 +184,13 @@ pub(super) fn parse_content(kind: &str, content: &str) -> Result {
         "text" => return Ok(content.into()),
         "json" => serde_json::from_str(content)
             .map(|json| from_json(&json, false))
-            .map_err(|cause| template_error(format!("JSON: {cause}")))?,
+            .map_err(|cause| template_error(format!("invalid JSON: {cause}")))?,
         "yaml" => load(content, false).map_err(|cause| template_error(cause.to_string()))?,
-        other => return Err(template_error(format!("the serializer '{other}' is not built in"))),
+        other => {
+            return Err(template_error(format!(
+                "the serializer '{other}' is not built in; use yaml or json"
+            )));
+        }
     };
 
     super::outline::check_loaded(content, &data)?;

@@ -82,9 +82,11 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["human_to_bytes"], |value, _| {
-        parse_size(&python_str(&value).to_uppercase())
-            .map(Value::from)
-            .ok_or_else(|| template_error(format!("'{value}' is no size like 2M")))
+        parse_size(&python_str(&value).to_uppercase()).map(Value::from).ok_or_else(|| {
+            template_error(format!(
+                "invalid size '{value}' for human_to_bytes; use a form such as 2M"
+            ))
+        })
     });
 }
 

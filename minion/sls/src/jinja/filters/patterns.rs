@@ -90,7 +90,7 @@ fn compile_regex(arguments: &Arguments, flags_position: usize, anchor: &str) -> 
 
         let regex = Rc::new(
             Regex::new(&translate(&pattern))
-                .map_err(|cause| template_error(format!("regular expression: {cause}")))?,
+                .map_err(|cause| template_error(format!("invalid regular expression: {cause}")))?,
         );
         Ok(cache.entry(pattern).or_insert(regex).clone())
     })

@@ -37,7 +37,12 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["indent"], |value, arguments| {
         let content = value
             .as_str()
-            .ok_or_else(|| template_error("only text can be indented"))?
+            .ok_or_else(|| {
+                template_error(
+                    "the filter indent needs a string; convert the value first, for \
+                                 example with `| string`",
+                )
+            })?
             .replace("\r\n", "\n");
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
         let first = arguments.truthy(1, "first").is_some();

@@ -70,7 +70,9 @@ impl RunContext {
         let definition = run_context.custom_python().ok()?.functions.get(&call.function)?.clone();
         Some(match run_context.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
-            None => Err(definition.needs_bridge("the tree's own version")),
+            None => {
+                Err(definition.needs_bridge("the state tree's custom version of this function"))
+            }
         })
     }
 
@@ -215,7 +217,11 @@ impl Peer for SaltCallbacks<'_> {
             .with_borrow(Weak::upgrade)
             .filter(|_| self.run_context.templates.is_built_in(&call.function));
         let host = host.ok_or_else(|| {
-            format!("{} needs Salt's own daemons, or a minion with masters", call.function)
+            format!(
+                "{} is not available here: it needs Salt's own daemons, or a minion that is \
+                     connected to masters",
+                call.function
+            )
         })?;
         modules::call(&host, call)
             .map(|returned| returned.value)

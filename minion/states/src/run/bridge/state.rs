@@ -46,7 +46,8 @@ impl Engine {
     ) -> Result<(), FunctionError> {
         if let Some(state) = states.first().filter(|_| self.host.root().parent().is_some()) {
             return Err(failed(format!(
-                "{}: stock Salt would change / instead of state_root",
+                "{}: cannot run this state with stock Salt, which would ignore state_root and \
+                 change the real root directory; unset state_root, or use a built-in state",
                 state.location
             )));
         }
@@ -147,7 +148,7 @@ impl Engine {
         let returned = &response["returned"];
         parse_state_result(returned).ok_or_else(|| {
             failed(format!(
-                "{} gave no result of a state: {:.200}",
+                "{} did not return a valid state result: {:.200}",
                 state.full_function(),
                 self.run_context.secrets.mask(&returned.to_string())
             ))

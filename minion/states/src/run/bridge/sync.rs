@@ -74,7 +74,7 @@ impl RunContext {
             requested.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name))
         {
             return Err(failed(format!(
-                "there is no environment '{environment}': name one of {known:?}"
+                "environment '{environment}' not found; use one of {known:?}"
             )));
         }
 

@@ -88,7 +88,9 @@ impl AppliedRecord {
         if after != before
             && let Err(error) = after.save(data_dir)
         {
-            tracing::warn!(%error, "the run is not remembered: plans may show drift as intended");
+            tracing::warn!(%error, "cannot record this state run, so later plans may report drift \
+                                 as \
+                                 an intended change; check that the data directory is writable");
         }
     }
 

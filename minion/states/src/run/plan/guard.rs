@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 const HOST_CHANGED: &str = "the host has changed since the plan was made";
-const INPUTS_CHANGED: &str = "the state asks for something else than in the plan (grains, secrets, \
-                            mine or a template's result)";
-const UNPLANNED_CHANGE: &str = "the plan shows no change here, and now there would be one";
+const INPUTS_CHANGED: &str = "the state's inputs (grains, secrets, mine data or a template's \
+                              output) have changed since the plan was made";
+const UNPLANNED_CHANGE: &str = "the state would now make a change that is not in the plan";
 
 /// The fingerprint of one state in a plan. As text, it is four digests of 16 hex digits each.
 #[derive(Clone, Copy)]

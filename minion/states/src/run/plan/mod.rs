@@ -123,7 +123,9 @@ impl Engine {
         let (Some(id), Some(jid), Some(masters)) =
             (id, self.host.context.job, &self.run_context.templates.masters)
         else {
-            return Err("A plan is applied through the masters: use `saltern apply`".into());
+            return Err(
+                "A plan can be applied only through the masters; use `saltern apply`".into()
+            );
         };
 
         // A plan is applied at most once. Look for an earlier job that finished or began it.
@@ -135,7 +137,8 @@ impl Engine {
         }
         if let Some(earlier) = applied.job(begun_key) {
             return Err(format!(
-                "{REFUSED}the job {earlier} has applied a part of this plan here; make a new plan"
+                "{REFUSED}job {earlier} has already applied part of this plan on this minion; \
+                 make a new plan"
             ));
         }
 
@@ -143,7 +146,11 @@ impl Engine {
         let CallResponse::Plan(planned) =
             masters.send_and_wait(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
         else {
-            return Err("the master gave an answer to another question".into());
+            return Err(
+                "the master sent an unexpected response to a request for the plan; this is \
+                        a bug"
+                    .into(),
+            );
         };
 
         let planned: Vec<PlanStateHash> =
@@ -153,8 +160,8 @@ impl Engine {
 
         if planned.iter().any(|hash| hash.run != run_digest) {
             return Err(format!(
-                "{REFUSED}the tree now gives this minion other states than in the plan; \
-                 make a new plan"
+                "{REFUSED}this minion's list of states has changed since the plan was made; make \
+                 a new plan"
             ));
         }
 
@@ -165,8 +172,12 @@ impl Engine {
 
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
-        AppliedRecord::record_job_durably(&self.data_dir, begun_key, jid)
-            .map_err(|error| format!("{REFUSED}this minion cannot record the plan: {error}"))?;
+        AppliedRecord::record_job_durably(&self.data_dir, begun_key, jid).map_err(|error| {
+            format!(
+                "{REFUSED}cannot record the plan in the minion's data directory: \
+                                 {error}"
+            )
+        })?;
         let returned = self.apply_and_record(low, lock, Some(guard));
         if returned.retcode == 0 && !self.host.is_stopped() {
             AppliedRecord::update(&self.data_dir, |applied| applied.record_job(done_key, jid));
@@ -199,7 +210,10 @@ impl Engine {
             if let Some(newer) =
                 AppliedRecord::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
             {
-                return Err(format!("{REFUSED}the newer deployment {newer} has run here"));
+                return Err(format!(
+                    "{REFUSED}the newer deployment {newer} has already run on this \
+                                 minion; no action is needed"
+                ));
             }
             AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, jid));
         }
@@ -343,7 +357,7 @@ impl<'a> Observer<'a> {
 ///
 /// The result is a success, so that a plan can be applied to a few hosts first and then to all.
 fn already_applied_result(plan: PlanId, by: JobId) -> FunctionOutput {
-    let comment = format!("The job {by} has applied this plan here already");
+    let comment = format!("Job {by} has already applied this plan on this minion");
     let entry = json!({
         "name": plan,
         "changes": {},

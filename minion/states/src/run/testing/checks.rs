@@ -71,7 +71,9 @@ impl TryFrom<Map> for Check {
     /// Parses one entry of the `check` section, which maps a single probe name to its arguments.
     fn try_from(entry: Map) -> Result<Self, String> {
         let Ok([(name, value)]) = <[_; 1]>::try_from(Vec::from_iter(entry)) else {
-            return Err("a check is one name with its arguments: put a dash before each".into());
+            return Err("each check must be one name with its arguments; put a dash before each \
+                        check"
+                .into());
         };
 
         // Expand the short forms, such as `port.open: 80`, to named fields.
@@ -101,8 +103,12 @@ impl TryFrom<Map> for Check {
 
         Ok(Self {
             probe,
-            within: duration
-                .ok_or_else(|| format!("{name}: within {within} is no span of time, such as 5s"))?,
+            within: duration.ok_or_else(|| {
+                format!(
+                    "{name}: invalid duration {within} for `within`; use a form such \
+                                 as 5s"
+                )
+            })?,
         })
     }
 }
@@ -194,7 +200,7 @@ impl HttpProbe {
             .map_err(|failure| failure.to_string())?;
         let (body, status) = stdout.rsplit_once('\n').unwrap_or(("", &stdout));
         if status.parse() != Ok(self.status.unwrap_or(200)) {
-            return Err(format!("the status is {status}"));
+            return Err(format!("unexpected HTTP status {status}"));
         }
 
         require_substring(body, self.contains.as_deref())
@@ -224,7 +230,7 @@ impl FunctionProbe {
 
         if !passed {
             return Err(format!(
-                "it returned '{}' with retcode {}",
+                "the function returned '{}' with retcode {}, which is not the expected result",
                 text(&returned.value),
                 returned.retcode
             ));
@@ -238,7 +244,7 @@ impl FunctionProbe {
 fn require_substring(text: &str, expected: Option<&str>) -> Result<(), String> {
     expected
         .filter(|expected| !text.contains(expected))
-        .map_or(Ok(()), |expected| Err(format!("the answer lacks {expected:?}")))
+        .map_or(Ok(()), |expected| Err(format!("the output does not contain {expected:?}")))
 }
 
 fn text(value: &Value) -> String {

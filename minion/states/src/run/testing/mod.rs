@@ -159,7 +159,13 @@ impl StateTest {
         let mut run_step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
             let skipped = TestCase {
                 result: None,
-                ..test_case_from(&self.path, &name, Err("it needs a host".into()))
+                ..test_case_from(
+                    &self.path,
+                    &name,
+                    Err("this step needs a host to apply states to; run without \
+                                 --render-only"
+                        .into()),
+                )
             };
             cases.push(if on_host {
                 test_case_from(&self.path, name, new_engine().and_then(|engine| work(&engine)))
@@ -201,14 +207,16 @@ impl StateTest {
         }
 
         for unwanted in lacks {
-            let result = find(unwanted)
-                .map_or(Ok(()), |state| Err(format!("{} declares it", state.location)));
+            let result = find(unwanted).map_or(Ok(()), |state| {
+                Err(format!("the state should be absent, but {} declares it", state.location))
+            });
             cases.push(test_case_from(&self.path, format!("lacks {unwanted}"), result));
         }
 
         let actual = low.states().count();
-        let counted =
-            |count| if count == actual { Ok(()) } else { Err(format!("it has {actual}")) };
+        let counted = |count| {
+            if count == actual { Ok(()) } else { Err(format!("the number of states is {actual}")) }
+        };
         cases.extend(count.map(|count| {
             test_case_from(&self.path, format!("has {count} states"), counted(count))
         }));
@@ -237,7 +245,7 @@ impl Engine {
     pub fn test_file(&self, environment: &str, path: &str) -> Result<StateTest, Error> {
         if !path.ends_with(TEST_SUFFIX) {
             return Err(Error::other(format!(
-                "rename it: the name of a test ends with {TEST_SUFFIX}"
+                "the name of a test file must end with {TEST_SUFFIX}; rename the file"
             )));
         }
 
@@ -255,8 +263,12 @@ impl Engine {
 
         let test: Option<StateTest> = serde_json::from_value(data).map_err(Error::other)?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
-        let test =
-            test.ok_or_else(|| Error::other("it expects nothing: give it render, apply or check"))?;
+        let test = test.ok_or_else(|| {
+            Error::other(
+                "the test file has no expectations; add a render, apply or check \
+                                 section",
+            )
+        })?;
         Ok(StateTest { path: path.into(), ..test })
     }
 

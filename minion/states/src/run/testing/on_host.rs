@@ -50,7 +50,8 @@ impl Engine {
 
         if passed.is_empty() && failures.is_empty() {
             return Err(failed(format!(
-                "nothing was checked: no file *{TEST_SUFFIX} beside these SLS has `check`"
+                "nothing was checked: no *{TEST_SUFFIX} file next to these SLS files has a \
+                 `check` section"
             )));
         }
 
@@ -68,7 +69,7 @@ impl Engine {
         if let Some(name) =
             names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name))
         {
-            return Err(failed(format!("no file *{TEST_SUFFIX} stands beside the SLS '{name}'")));
+            return Err(failed(format!("no *{TEST_SUFFIX} file found next to the SLS '{name}'")));
         }
         Ok([(environment, names)].into())
     }

@@ -273,11 +273,13 @@ old";
 
     // On the host, shadow mode finds the states whose dry runs differ between Saltern and Salt.
     let expected = [
-        "other.sls:2 file.managed 'TMP/c': both would change it, with another diff",
-        "'TMP/d': both would change it, with another diff of TMP/d/other and diff of \
+        "other.sls:2 file.managed 'TMP/c': Salt and Saltern would both make changes, but differ \
+         in diff",
+        "'TMP/d': Salt and Saltern would both make changes, but differ in diff of TMP/d/other and \
+         diff of \
          TMP/d/theirs\n",
-        "'ours': Salt does not have it",
-        "'theirs': Salt would leave it, Saltern does not have it",
+        "'ours': Salt does not have this state",
+        "'theirs': Salt would make no changes, Saltern does not have this state",
     ];
 
     sandbox.assert_shell("salt-call state.shadow", 1, &expected);
@@ -348,13 +350,19 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
     // In shadow mode a minion only compares its dry runs with stock Salt's, so commands are
     // refused. Only minion-2 differs from its stock Salt.
     restart_minions_in_shadow_mode(&sandbox, &mut cluster)?;
-    check("soon saltern run '*' test.ping; run cmd.run true", 1, &["this minion only looks"]);
+    check(
+        "soon saltern run '*' test.ping; run cmd.run true",
+        1,
+        &["this minion is in read-only shadow mode"],
+    );
     let summary = check("saltern run -t 300 '*' state.shadow owner --summary", 1, &[]);
     let output_of =
         |id: &str| summary.split("minion-").find(|block| block.starts_with(id)).unwrap_or_default();
     assert!(output_of("1:").contains("same:\n        1"), "{summary}");
     assert!(
-        output_of("2:").contains("'TMP/out/native': both would change it, with another diff"),
+        output_of("2:").contains(
+            "'TMP/out/native': Salt and Saltern would both make changes, but differ in diff"
+        ),
         "{summary}"
     );
 
@@ -379,7 +387,7 @@ fn check_plan_with_bridged_states(check: &impl Fn(&str, i32, &[&str]) -> String)
     check("run grains.setval goods rum; echo edited > out/moves", 0, &[]);
     let refusals = [
         "TMP/out/asks (planned.sls:4)\n  on minion-1\n    Refused: \
-         the state asks for something else",
+         the state's inputs",
         "TMP/out/moves (planned.sls:5)\n  on minion-1\n    Refused: the host has changed",
     ];
     check("$(grep -o 'saltern apply .*' plan) -t 300", 1, &refusals);

@@ -19,7 +19,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     // With the bridge to stock Salt's Python off, every use of Python is reported with its file and
     // line, and the command exits with 1.
     let renderers = [
-        "python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`",
+        "python.sls:1: the renderer 'py' is not built in; set `salt_bridge: true`",
         "objects.sls:1",
         "conf.sls:1",
     ];
@@ -32,7 +32,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
         "shop/init.sls:12: the template engine 'py'",
         "shop/init.sls:14: the execution function 'shop.is_open'",
         "shop/init.sls:16: the execution function 'shop.sign'",
-        "_grains/rack.py:1: a module of grains",
+        "_grains/rack.py:1: a custom grains module",
     ];
 
     sandbox.assert_shell("salt-call state.apply shop", 1, &expected);
@@ -45,13 +45,14 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     sandbox.assert_shell(
         "salt-call saltutil.sync_sdb saltenv=base,dve",
         1,
-        &["there is no environment 'dve'"],
+        &["environment 'dve' not found"],
     );
 
     // With the bridge on, a broken Python or unusable settings give errors that explain the cause.
     sandbox.assert_shell("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
 
-    for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")]
+    for (python, cause) in
+        [("/absent", "No such file"), ("/bin/false", "exited without responding")]
     {
         sandbox.assert_shell(
             &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
@@ -63,12 +64,12 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
     sandbox.assert_shell(
         "SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping",
         78,
-        &["1 is too little for Python"],
+        &["1 is too low for the Salt bridge"],
     );
     sandbox.assert_shell(
         "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop",
         1,
-        &["instead of state_root"],
+        &["would ignore state_root"],
     );
     sandbox.assert_shell("salt-call state.low {}", 1, &["'state.low' is not available"]);
 
@@ -97,7 +98,7 @@ def ping(): pass";
     sandbox.assert_shell(
         "salt-call state.apply b",
         1,
-        &["_modules/mine_own.py:2: the tree's own version"],
+        &["_modules/mine_own.py:2: the state tree's custom version"],
     );
 }
 
@@ -158,14 +159,15 @@ fn assess_lists_every_finding_and_ends_with_a_verdict() {
          the state function 'reg.present'\n  shop/init.sls:20:",
         "Needs the bridge\n  _grains/rack.py:1",
         "shop/init.sls:12: the template engine 'py'",
-        "python.sls:1: only Salt renders it: --against-salt judges its states",
+        "python.sls:1: only stock Salt can render this file, so its states were not checked; \
+         pass --against-salt to check them",
     ];
 
     sandbox.assert_shell("saltern assess salt --pillar-root pillar", 1, &expected);
     sandbox.assert_shell(
         "rm salt/*.sls; saltern assess salt --pillar-root pillar",
         0,
-        &["Switch, with salt_bridge: true"],
+        &["You can switch if you set salt_bridge: true"],
     );
 
     // Add three small trees: one with only built-in features, one whose template runs a command,
@@ -193,7 +195,7 @@ b: {module.run: [publish.publish: []]}
     sandbox.assert_shell(
         "saltern assess plain",
         0,
-        &["a.sls:1: parallel", "Switch: everything is built in."],
+        &["a.sls:1: parallel", "You can switch: everything is built in."],
     );
     sandbox.assert_shell(
         "saltern assess plain --grains grains.yaml",
@@ -203,18 +205,25 @@ b: {module.run: [publish.publish: []]}
     sandbox.assert_shell(
         "saltern assess asks",
         1,
-        &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"],
+        &[
+            "b.sls:1: cmd.run: this function is not run during an offline check",
+            "Run shadow mode before you switch",
+        ],
     );
     let expected = [
-        "'event.send' needs Salt's own daemons",
+        "'event.send' is not supported, because it needs Salt's own daemons",
         "'publish.publish' is not available to states",
-        "_runners are not loaded",
+        "custom modules in _runners are not supported",
     ];
     sandbox.assert_shell("saltern assess daemons", 1, &expected);
 
     // Invalid input has its own exit codes (64: bad argument, 2: nothing to assess, 66: missing
     // file), and no assessment ran or wrote anything.
-    sandbox.assert_shell("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
+    sandbox.assert_shell(
+        "saltern assess plain --grains minion.yaml",
+        64,
+        &["minion 'id' is not a mapping of grains"],
+    );
     sandbox.assert_shell("saltern assess tmp", 2, &["the tree has no SLS"]);
     sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
     sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
@@ -255,7 +264,10 @@ db-2: {}";
 
     // Templates in the tree cannot make `assess` start a program or contact a server.
     let sandbox = MinionSandbox::new("", files);
-    let expected = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
+    let expected = [
+        "pip.list: this function is not run during an offline check",
+        "git.ls_remote: this function is not run during an offline check",
+    ];
     sandbox.assert_shell(
         "chmod +x hostile/pip; saltern assess hostile || test ! -e ran",
         0,
@@ -265,7 +277,7 @@ db-2: {}";
     // Without grains the top file matches no minion. `assess` reports that and still checks each
     // SLS.
     let expected = [
-        "top.sls:1: no highstate was compiled",
+        "top.sls:1: no highstate was checked",
         "Refused\n  a.sls:2: state 'a': the state function 'event.send'",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
@@ -364,7 +376,7 @@ render: {}";
 
     // Malformed, empty and orphaned test files fail, and so does a tree without tests.
     let expected =
-        ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
+        ["unknown field `rendre`", "has no expectations", "No matching sls", "0 passed, 4 failed"];
     sandbox.assert_shell("cd salt; saltern state test typo empty alone absent", 1, &expected);
     sandbox.assert_shell("cd tmp; saltern state test", 2, &["the tree has no test"]);
 
@@ -373,7 +385,7 @@ render: {}";
     sandbox.assert_shell(
         "echo drifted > conf; salt-call state.check good",
         1,
-        &["it returned 'drifted'"],
+        &["the function returned 'drifted'"],
     );
     sandbox.assert_shell("salt-call state.check alone", 1, &["nothing was checked"]);
 }
@@ -399,7 +411,7 @@ check: [cmd.run: {args: [cat TMP/port], equals: 80}]
     sandbox.assert_shell(
         "cd salt; saltern state test --here",
         1,
-        &["slip.test.yml", "rename it", "3 passed, 1 failed"],
+        &["slip.test.yml", "rename the file", "3 passed, 1 failed"],
     );
     sandbox.assert_shell("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
     sandbox.assert_shell("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
@@ -419,7 +431,11 @@ fn shadow_mode_allows_only_read_only_functions() {
         "own.function",
         "pip.list bin_env=/bin/true",
     ] {
-        sandbox.assert_shell(&format!("salt-call {call}"), 1, &["this minion only looks"]);
+        sandbox.assert_shell(
+            &format!("salt-call {call}"),
+            1,
+            &["this minion is in read-only shadow mode"],
+        );
     }
 
     sandbox.assert_shell(
@@ -430,7 +446,7 @@ fn shadow_mode_allows_only_read_only_functions() {
     sandbox.assert_shell(
         "saltern state test --here",
         78,
-        &["--here would change a host whose minion has `shadow: true`"],
+        &["--here: it would change this host, whose minion has `shadow: true`"],
     );
-    sandbox.assert_shell("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
+    sandbox.assert_shell("salt-call state.shadow a", 1, &["stock Salt returned no state results"]);
 }

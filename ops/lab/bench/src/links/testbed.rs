@@ -206,7 +206,10 @@ impl Testbed {
             .as_ref()
             .map(Process::read_log)
             .unwrap_or_default();
-        log.lines().filter(|line| line.contains(" left ")).map(str::to_owned).collect()
+        log.lines()
+            .filter(|line| line.contains(" disconnected from master; reconnecting "))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the
