@@ -278,7 +278,7 @@ async fn commands_explain_why_a_listed_minion_was_left_out() -> anyhow::Result<(
     shell.check_output(
         "salt --async -L minion-1,web-9 test.ping",
         3,
-        &["web-9 was named and is left out"],
+        &["web-9 is listed in the target but was skipped"],
     )?;
 
     // An unknown id that is only excluded is no error.
@@ -334,7 +334,7 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
         line,
         &client.wait_with_output()?,
         69,
-        &["goes on", &format!("salt-run jobs.lookup_jid {jid}")],
+        &["continues to run", &format!("salt-run jobs.lookup_jid {jid}")],
     )?;
 
     Ok(())

@@ -51,7 +51,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
     shell.check_output(
         "SALTERN_TOKEN=$'\\xff' saltern key list 2>&1",
         64,
-        &["SALTERN_TOKEN holds no token"],
+        &["invalid API token in SALTERN_TOKEN"],
     )?;
     Ok(())
 }

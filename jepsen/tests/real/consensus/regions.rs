@@ -460,7 +460,7 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
         assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", describe_output(&refused));
         let stale = test_cluster.saltern(&[2], command)?;
         assert!(
-            stale.status.success() && describe_output(&stale).contains("WARNING: this answer is"),
+            stale.status.success() && describe_output(&stale).contains("WARNING: no quorum: this data"),
             "{command:?}: {}",
             describe_output(&stale)
         );
@@ -472,7 +472,7 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
     let text_output = test_cluster.saltern(&[2], &["--as-of", "key", "list"])?;
     assert!(
         describe_output(&text_output).contains("as of 20")
-            && describe_output(&text_output).contains("by master-3"),
+            && describe_output(&text_output).contains("from master-3"),
         "{}",
         describe_output(&text_output)
     );

@@ -68,7 +68,7 @@ async fn a_request_id_is_scoped_to_its_caller() -> anyhow::Result<()> {
     // Commands that send no retryable write reject the option.
     for command in ["key list", "secret list", "files update", "doctor"] {
         let line = format!("saltern {command} --request-id {id} 2>&1");
-        shell.check_output(&line, 64, &["this command sends no such write: leave it out"])?;
+        shell.check_output(&line, 64, &["--request-id does not apply to this command"])?;
     }
 
     Ok(())

@@ -53,7 +53,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
             &test_cluster,
             other,
             "cluster status -o table",
-            "learner, lags in files",
+            "learner, missing files",
         )
         .await?;
         unblock_repositories(&test_cluster, old)?;
@@ -149,7 +149,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
         &test_cluster,
         0,
         &format!("snapshot save {}.corrupt", archive.display()),
-        "Saved without the files",
+        "saved without the files",
     )
     .await?;
     wait_for_cli_output(
@@ -176,7 +176,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
     let partial = save_backup(&test_cluster, &[0], &archive)
         .err()
         .context("a backup without its files was reported as complete")?;
-    ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
+    ensure!(partial.to_string().contains("saved without the files"), "{partial}");
 
     // Pushing the same content again brings back the same commit.
     ensure!(push(&test_cluster, 0, &revision.text)?.commit == revision.commit);

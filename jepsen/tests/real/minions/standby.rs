@@ -243,7 +243,7 @@ async fn an_operator_moves_minions_during_jobs_and_is_told_which_stayed_and_why(
         test_cluster.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.code() == Some(1), "{}", describe_output(&output));
-    ensure!(stdout.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{stdout}");
+    ensure!(stdout.starts_with("moved 1 of 2 minions, 1 could not be moved\n"), "{stdout}");
     ensure!(stdout.contains("minion-9: the minion has been disconnected since "), "{stdout}");
 
     check_move_refusals(&mut test_cluster, number, others).await?;

@@ -118,7 +118,7 @@ impl PlanScenario {
         // All minions have converged, and the enrolment token is used up.
         self.shell.retry("cat $LAB/minion-{1..5}/reloads")?;
         self.check_output("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
-        self.check_output("saltern enrolment list", 0, &["There is no enrolment token"])?;
+        self.check_output("saltern enrolment list", 0, &["There are no enrolment tokens"])?;
         self.check_output(
             "saltern key list -o json",
             0,
@@ -150,7 +150,7 @@ impl PlanScenario {
             "intended, overwrites drift: file.managed /shop.conf (shop.sls:2)\n  on minion-1\n",
             "drift: file.managed /colour (shop.sls:6)\n  on minion-1\n",
             "triggered: cmd.run",
-            "no answer: minion-5",
+            "did not return: minion-5",
         ];
 
         let plan = self.plan("'*' -t 1", 3, &entries)?;
@@ -227,7 +227,7 @@ impl PlanScenario {
             ),
             "on minion-3\n    Refused: the state's inputs (grains, secrets, mine data",
             "no state ran: minion-5\n    Refused: the plan has no states for this minion",
-            "no answer: minion-4",
+            "did not return: minion-4",
         ];
 
         self.check_output(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
@@ -273,7 +273,7 @@ impl PlanScenario {
         let first = self.check_output(
             "saltern deploy 'minion-[45]' -t 1 2>&1",
             3,
-            &["Absent minions catch up"],
+            &["Offline minions will apply the states"],
         )?;
         self.push("four")?;
         self.check_output("saltern deploy 'minion-[45]' -t 1", 3, &["+four"])?;
@@ -293,7 +293,7 @@ impl PlanScenario {
         let plan = self.plan(
             "minion-1 surprise",
             0,
-            &["commands that the tree ran to find out:\n    true"],
+            &["commands that the states ran during the dry run:\n    true"],
         )?;
         self.check_output(
             &format!("saltern apply {plan}"),
@@ -366,7 +366,7 @@ impl PlanScenario {
                 "a deployment takes no batch, whose places absent minions would keep",
             ),
             ("plan '*' absent", 1, "no state ran: minion-1, minion-2"),
-            ("enrolment autosign '*' uuid /dev/null", 66, "it has no values: write one a line"),
+            ("enrolment autosign '*' uuid /dev/null", 66, "contains no grain values; write one value per line"),
             (
                 "enrolment revoke 0000000000000000",
                 1,

@@ -24,7 +24,7 @@ const EXIT_BROKEN: u8 = super::EXIT_DATA;
 #[command(after_help = "Examples:\n  saltern audit --action 'key.*' --limit 20\n  saltern audit \
                         --refused -o ndjson\n  saltern audit --verify")]
 pub struct AuditArguments {
-    /// Show only actions of this caller
+    /// Show only the actions of this user or token
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
     /// Show only actions that match this glob, for example 'job.*'
@@ -33,11 +33,12 @@ pub struct AuditArguments {
     /// Show only requests that were refused
     #[arg(long)]
     refused: bool,
-    /// Show only requests received by this master. Give its name, or its number if it was removed
+    /// Show only requests that this master received. Specify its name, or its number if it has been
+    /// removed
     #[arg(long, value_name = "MASTER")]
     via: Option<String>,
     /// Show only entries newer than this duration, for example 2d
-    #[arg(long, value_name = "SPAN", value_parser = super::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = super::duration::parse)]
     since: Option<Duration>,
     /// The maximum number of entries to show, newest first
     #[arg(
@@ -47,7 +48,7 @@ pub struct AuditArguments {
         value_parser = clap::value_parser!(u64).range(1..=1_000_000)
     )]
     limit: u64,
-    /// Show only entries whose number is smaller than this
+    /// Show only entries with a lower number than this; use it to get the next page
     #[arg(long, value_name = "NUMBER")]
     before: Option<u64>,
     /// Read the entire audit log, oldest first, and check that no entry was changed or removed
@@ -107,8 +108,8 @@ async fn resolve_master_id(master: &str, session: &mut Session) -> Result<Master
     status.members.iter().find(|member| member.name == master).map(|member| member.id).ok_or_else(
         || {
             CliError::Usage(format!(
-                "there is no master {master:?} (any more): give the number of one that was \
-                 removed, which `saltern audit --action cluster.members` shows"
+                "master {master:?} not found; if it has been removed, pass its number instead, \
+                 which `saltern audit --action cluster.members` shows"
             ))
         },
     )

@@ -4,7 +4,7 @@
 use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{plural, Printable, document};
 use saltern_wire::api::{JobState, JobSummary};
 use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};
@@ -24,23 +24,23 @@ pub(super) async fn pause_or_resume(
 }
 
 /// Formats the progress of a batched job as one line, such as
-/// `10% (30 at a time): 30 at work, 270 to come`.
+/// `10% (30 at a time): 30 running, 270 queued`.
 pub(crate) fn progress_line(batch: &BatchView) -> String {
     let suffix = match (batch.status.end_reason, batch.status.paused) {
-        (Some(EndReason::Failhard), _) => ", ended: a minion failed",
-        (Some(EndReason::Killed), _) => ", ended by an operator",
+        (Some(EndReason::Failhard), _) => ", stopped because a minion failed",
+        (Some(EndReason::Killed), _) => ", killed by an operator",
         (None, true) => ", paused",
         (None, false) => "",
     };
 
     let cooling_down = if batch.cooling_down > 0 {
-        format!(", {} slots cooling down", batch.cooling_down)
+        format!(", {} waiting for --batch-wait", plural(batch.cooling_down, "slot"))
     } else {
         String::new()
     };
     let BatchView { policy, slots, running, held, .. } = batch;
     format!(
-        "{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{suffix}",
+        "{} ({slots} at a time): {running} running, {held} queued{cooling_down}{suffix}",
         policy.size
     )
 }
@@ -105,15 +105,15 @@ mod tests {
             status: JobStatus::default(),
         };
 
-        assert_eq!(progress_line(&batch), "10% (30 at a time): 30 at work, 270 to come");
+        assert_eq!(progress_line(&batch), "10% (30 at a time): 30 running, 270 queued");
         batch.status.paused = true;
         batch.cooling_down = 2;
         assert_eq!(
             progress_line(&batch),
-            "10% (30 at a time): 30 at work, 270 to come, 2 slots cooling down, paused"
+            "10% (30 at a time): 30 running, 270 queued, 2 slots waiting for --batch-wait, paused"
         );
 
         batch.status.end_reason = Some(EndReason::Failhard);
-        assert!(progress_line(&batch).ends_with("ended: a minion failed"));
+        assert!(progress_line(&batch).ends_with("stopped because a minion failed"));
     }
 }

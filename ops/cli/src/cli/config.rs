@@ -11,16 +11,17 @@ use saltern_wire::{Map, Value};
 /// The subcommands of `saltern config`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ConfigCommand {
-    /// Show all settings, or one
-    #[command(after_help = "Example:\n  saltern config get keep_jobs_seconds")]
+    /// Show all cluster settings, or a single one
+    #[command(after_help = "Examples:\n  saltern config get\n  saltern config get \
+                            keep_jobs_seconds")]
     Get {
-        /// The name of the setting to show
+        /// The name of the setting [default: all settings]
         name: Option<String>,
     },
-    /// Change a setting on every master
+    /// Change a cluster setting; the change applies to every master
     #[command(after_help = "Example:\n  saltern config set job_ttl_ms 120000")]
     Set {
-        /// The name of the setting
+        /// The name of the setting, as listed by `saltern config get`
         name: String,
         /// The new value, such as a number, true or false
         value: String,
@@ -46,7 +47,7 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
                         let known = settings.keys().cloned().collect::<Vec<_>>().join(", ");
                         session
                             .screen
-                            .error(&format!("there is no setting {name:?}; there are {known}"))?;
+                            .error(&format!("unknown cluster setting {name:?}; the settings are {known}"))?;
                         return Ok(EXIT_USAGE);
                     }
                 },

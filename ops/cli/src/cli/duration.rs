@@ -11,12 +11,12 @@ const DAYS_MAX: u64 = 366;
 pub enum DurationError {
     /// The text is not a whole number followed by an optional known unit.
     #[error(
-        "{0:?} is not a span of time: write a number and ms, s, m, h, d or w, \
-         for example 90s or 7d"
+        "invalid duration {0:?}; use a whole number followed by ms, s, m, h, d or w, for example \
+         90s or 7d"
     )]
     Malformed(String),
     /// The duration is longer than 366 days.
-    #[error("{0:?} is longer than {DAYS_MAX} days")]
+    #[error("duration {0:?} exceeds the limit of {DAYS_MAX} days")]
     TooLong(String),
 }
 

@@ -20,20 +20,24 @@ const PATH: &str = "/v1/enrolments";
 /// The subcommands of `saltern enrolment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EnrolmentCommand {
-    /// Create a token for the minion setting enrolment_token. It is printed only once
+    /// Create a token with which new minions are accepted automatically
+    ///
+    /// Set it as `enrolment_token` in the minion's configuration. The token is printed only once.
     #[command(after_help = "Example:\n  saltern enrolment token 'web-*' --uses 20 --ttl 1d")]
     Token {
-        /// A glob of the minion ids that may use the token. A minion gets the pillar of the id that
-        /// it chooses
+        /// A glob of the minion ids that may use the token. Keep it narrow, because a minion
+        /// chooses its own id and receives the pillar for that id
         minions: String,
         /// The number of minions that may use the token
-        #[arg(long, default_value_t = 1)]
+        #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
         /// How long the token is valid, at most 366d
-        #[arg(long, default_value = "1h", value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
     },
-    /// Accept minions that list a grain under autosign_grains and have one of these values
+    /// Accept new minions automatically if a grain has one of the allowed values
+    ///
+    /// The minion must list the grain under `autosign_grains` in its configuration.
     #[command(after_help = "Example:\n  saltern enrolment autosign 'web-*' uuid \
                             /etc/salt/autosign_grains/uuid")]
     Autosign {
@@ -44,16 +48,18 @@ pub enum EnrolmentCommand {
         /// A file with one allowed value per line, as in Salt's autosign_grains_dir
         file: PathBuf,
         /// The number of minions that may use each value [default: unlimited]
-        #[arg(long)]
-        uses: Option<u32>,
+        #[arg(long, value_name = "N")]
+ uses: Option<u32>,
         /// How long the values are valid [default: until they are revoked]
-        #[arg(long, value_parser = parse_duration)]
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         ttl: Option<Duration>,
     },
     /// List the enrolment tokens and grain values, without their secrets
     #[command(after_help = "Example:\n  saltern enrolment list")]
     List,
-    /// Revoke a token or grain value immediately. Minions that it has admitted stay accepted
+    /// Revoke an enrolment token or grain value
+    ///
+    /// Minions that were already accepted with it stay accepted.
     #[command(after_help = "Example:\n  saltern enrolment revoke 3fa94c07d1e2b568")]
     Revoke {
         /// The id shown by `saltern enrolment list`
@@ -78,8 +84,8 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
 
             session.screen.show(&EnrolmentTokenPage(token))?;
             session.screen.note(
-                "It is shown once. Give it to the minion as enrolment_token, \
-                 or SALTERN_MINION_ENROLMENT_TOKEN.",
+                "This token is shown only once. Set it as enrolment_token in the minion's \
+                 configuration, or in the variable SALTERN_MINION_ENROLMENT_TOKEN.",
             )?;
         }
         EnrolmentCommand::Autosign { minions, grain, file, uses, ttl } => {
@@ -114,7 +120,7 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
         }
         EnrolmentCommand::Revoke { id } => {
             session.client.delete::<TokenId>(&format!("{PATH}/{id}")).await?;
-            session.screen.note(&format!("{id} lets no more minions in."))?;
+            session.screen.note(&format!("Revoked {id}. New minions can no longer enrol with it."))?;
         }
     }
 
@@ -135,7 +141,7 @@ fn read_grain_values(file: &Path) -> Result<Vec<String>, CliError> {
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let values: Vec<String> = values.map(str::to_owned).collect();
     if values.is_empty() {
-        Err(input_error("it has no values: write one a line".into()))
+        Err(input_error("the file contains no grain values; write one value per line".into()))
     } else {
         Ok(values)
     }
@@ -189,7 +195,7 @@ impl Printable for Enrolments {
         }
 
         if self.0.is_empty() {
-            table.note("There is no enrolment token, and no value of a grain.");
+            table.note("There are no enrolment tokens or autosign grain values.");
         }
 
         table

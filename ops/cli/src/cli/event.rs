@@ -32,7 +32,7 @@ const GAP_TAG: &str = "salt/gap";
 /// The subcommands of `saltern event`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EventCommand {
-    /// Print events until Ctrl-C
+    /// Print the cluster's events as they happen, until you press Ctrl-C
     #[command(
         after_help = "Examples:\n  saltern event watch --tag 'salt/job/*/ret/*' -o ndjson\n  \
                             saltern event watch --from 4711.0"
@@ -129,7 +129,7 @@ impl EventWatcher {
                                     && masters_with_gap + 1 < session.client.server_count() =>
                             {
                                 masters_with_gap += 1;
-                                break Some("it no longer holds what followed".into());
+                                break Some("this master no longer has the next events".into());
                             }
                             Ok(decoded) => {
                                 masters_with_gap = 0;
@@ -144,7 +144,8 @@ impl EventWatcher {
                             Err(error) => {
                                 let id = event.id.as_deref().unwrap_or("without an id");
                                 session.screen.warn(&format!(
-                                    "passed over event {id}, which cannot be read: {error}"
+                                    "skipping event {id}, which cannot be parsed: {error}; check that \
+                                 `saltern` has the same version as the masters"
                                 ))?;
                                 self.from = event.id.or(self.from.take());
                             }
@@ -155,9 +156,10 @@ impl EventWatcher {
             if let Some(cause) = break_reason {
                 let server = session.client.server();
                 let resume_point =
-                    self.from.as_ref().map_or_else(String::new, |id| format!(" behind event {id}"));
+                    self.from.as_ref().map_or_else(String::new, |id| format!(" after event {id}"));
                 session.screen.warn(&format!(
-                    "{server}: {cause}; going on at the next master{resume_point}"
+                    "the event stream from {server} was interrupted: {cause}; resuming on the \
+                     next master{resume_point}"
                 ))?;
                 session.client.skip_current_server();
             }

@@ -152,7 +152,7 @@ impl JobFollower {
             Ok(event) => Ok(FollowEvent::Step(self.apply_event(event, tally))),
             Err(error) => {
                 Ok(self
-                    .handle_broken_stream(format!("it sent a malformed event: {error}"), session))
+                    .handle_broken_stream(format!("the master sent a malformed event: {error}"), session))
             }
         }
     }
@@ -179,7 +179,8 @@ impl JobFollower {
     /// Drops the current stream, which failed with `cause`, and makes the next call try the next
     /// master. Returns the event that reports this.
     fn handle_broken_stream(&mut self, cause: String, session: &mut Session) -> FollowEvent {
-        let cause = format!("{}: {cause}; asking the next master", session.client.server());
+        let cause = format!("the job's event stream from {} was interrupted: {cause}; trying the \
+                             next master", session.client.server());
         session.client.skip_current_server();
         self.events = None;
         self.broke = true;

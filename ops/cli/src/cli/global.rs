@@ -25,7 +25,7 @@ const SERVERS_MAX: usize = saltern_wire::limits::MASTERS_MAX;
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalOptions {
-    /// The format of the data on stdout
+    /// The output format
     #[arg(
         short,
         long,
@@ -36,11 +36,11 @@ pub struct GlobalOptions {
         default_value = "nested"
     )]
     pub output: Format,
-    /// When to use colours. NO_COLOR is honoured
+    /// When to use colours
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value = "auto")]
     pub color: ColorWhen,
-    /// The address of a master's API: unix:///PATH or https://HOST[:4511]. Repeat it to try several
-    /// masters in order
+    /// The address of a master's API: unix:///PATH or https://HOST[:4511]. Repeat the option to try
+    /// several masters in order
     #[arg(
         long,
         global = true,
@@ -49,11 +49,11 @@ pub struct GlobalOptions {
         default_value = SOCKET_DEFAULT
     )]
     server: Vec<ServerList>,
-    /// A file with the API token to use, also on a Unix socket. Alternatively, set the variable
-    /// SALTERN_TOKEN
+    /// Read the API token from this file, or set SALTERN_TOKEN to the token itself. A token is also
+    /// used on a Unix socket
     #[arg(long, global = true, env = unless_empty("SALTERN_TOKEN_FILE"), value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Trust the masters of the cluster whose CA has this fingerprint
+    /// Trust the cluster CA that has this fingerprint, as shown by `saltern cluster status`
     #[arg(
         long,
         global = true,
@@ -65,27 +65,27 @@ pub struct GlobalOptions {
     /// Trust the CA certificates in this PEM file
     #[arg(long, global = true, env = unless_empty("SALTERN_CA_FILE"), value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Read only data that a majority of masters confirms to be current. Without a quorum, exit
-    /// with 75
+    /// Return only data that a majority of the voters confirms to be current. Exit with 75 if there
+    /// is no quorum
     #[arg(long, global = true)]
     pub consistent: bool,
-    /// Show how current the data is. The formats json and yaml include the API's metadata, and the
-    /// others print a line on stderr
+    /// Also show how recent the data is: as metadata with -o json or -o yaml, and otherwise as a
+    /// line on stderr
     #[arg(long, global = true)]
     pub as_of: bool,
-    /// Repeat a read-only command until Ctrl-C, at this interval (2 s by default)
+    /// Repeat a read-only command at this interval until you press Ctrl-C [default: 2s]
     #[arg(
         long,
         global = true,
-        value_name = "SPAN",
+        value_name = "DURATION",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "2s",
         value_parser = super::duration::parse
     )]
     pub watch: Option<std::time::Duration>,
-    /// Repeat a write whose outcome was unknown. If it already happened, its result is returned and
-    /// it is not written twice
+    /// Retry a write whose outcome was unknown, with the request id from the error message. If the
+    /// write had succeeded, its result is returned and it is not applied twice
     #[arg(long, global = true, value_name = "HEX")]
     pub request_id: Option<RequestId>,
 }
@@ -128,7 +128,8 @@ impl GlobalOptions {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
             let message =
-                format!("{count} servers are named; name 1 to {SERVERS_MAX} with --server");
+                format!("--server or SALTERN_SERVER lists {count} addresses; specify between 1 \
+                         and {SERVERS_MAX}");
             return Err(CliError::Usage(message));
         }
 
@@ -166,10 +167,11 @@ impl GlobalOptions {
     /// are identified by a token over `https`, and by their Unix user or a token on a socket.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
-            "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."
+            "Requests over HTTPS need an API token. Pass it with --token-file FILE or in \
+             SALTERN_TOKEN; `saltern token whoami` shows its permissions."
         } else {
-            "On the unix socket, root and the user that the master runs as may ask. \
-             A token counts instead of the user: check --token-file, \
+            "Without a token, only root and the master's own user are allowed to use the Unix \
+             socket. If a token is set, its permissions apply instead: check --token-file, \
              SALTERN_TOKEN_FILE and SALTERN_TOKEN."
         }
     }
@@ -192,8 +194,9 @@ impl GlobalOptions {
     /// invalid.
     fn tls(&self) -> Result<rustls::ClientConfig, CliError> {
         let Some(trust) = self.trust() else {
-            let message = "an https server needs --ca-fingerprint HEX or --ca-file FILE; \
-                           `saltern cluster status` on a master shows the fingerprint";
+            let message = "cannot verify an https server without --ca-fingerprint HEX or \
+                           --ca-file FILE; run `saltern cluster status` on a master to see the CA \
+                           fingerprint";
             return Err(CliError::Usage(message.into()));
         };
         tls::client(&trust).map_err(|error| CliError::Usage(error.to_string()))
@@ -212,7 +215,8 @@ impl GlobalOptions {
         match text.to_str().and_then(Token::new) {
             Some(token) => Ok(Some(token)),
             None => Err(CliError::Usage(
-                "SALTERN_TOKEN holds no token: one word of visible ASCII".into(),
+                "invalid API token in SALTERN_TOKEN; it must be one word of printable ASCII, as \
+                 printed by `saltern token create`".into(),
             )),
         }
     }
@@ -223,16 +227,17 @@ impl GlobalOptions {
 fn read_token_file(path: &Path) -> Result<Token, CliError> {
     let usage_error = |cause: &dyn std::fmt::Display| {
         CliError::Usage(format!(
-            "token file {}: {cause}; it holds one word of visible ASCII",
+            "cannot use token file {}: {cause}; it must contain only a token from `saltern token \
+             create`",
             path.display()
         ))
     };
 
     let length = std::fs::metadata(path).map_err(|error| usage_error(&error))?.len();
     if length > TOKEN_BYTES_MAX {
-        return Err(usage_error(&format!("it has {length} bytes, the limit is {TOKEN_BYTES_MAX}")));
+        return Err(usage_error(&format!("its size of {length} bytes exceeds the limit of {TOKEN_BYTES_MAX}")));
     }
 
     let text = std::fs::read_to_string(path).map_err(|error| usage_error(&error))?;
-    Token::new(&text).ok_or_else(|| usage_error(&"it holds no token"))
+    Token::new(&text).ok_or_else(|| usage_error(&"no valid token found"))
 }

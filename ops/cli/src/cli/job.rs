@@ -5,7 +5,7 @@ use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
-use crate::output::{Printable, document, nested};
+use crate::output::{plural, Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion};
 use saltern_wire::cast;
@@ -33,39 +33,44 @@ pub enum JobCommand {
         #[command(flatten)]
         filter: JobFilter,
     },
-    /// List jobs that are still waiting for a minion's return
+    /// List jobs that are still waiting for minions to return
     #[command(after_help = "Example:\n  saltern job active")]
     Active,
     /// Show a job with all of its returns
     #[command(after_help = "Example:\n  saltern job show 20261123000630290107 -o json")]
     Show {
-        /// The job id
+        /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
-    /// Explain why minions have not returned a job, or show one minion's history of the job
-    #[command(after_help = "Example:\n  saltern job why 20261123000630290107 web-b")]
+    /// Explain why minions have not returned a job
+    ///
+    /// If you name a minion, the command shows each step of the job on that minion.
+    #[command(after_help = "Examples:\n  saltern job why 20261123000630290107\n  saltern job why \
+                            20261123000630290107 web-b")]
     Why {
-        /// The job id
+        /// The job id, as shown by `saltern job list`
         jid: JobId,
         /// The minion whose history to show, from the job's submission to its result
         minion: Option<MinionId>,
     },
-    /// Pause a job that was started with --batch. Minions that already have the job continue
+    /// Pause a job that was started with --batch
+    ///
+    /// The job is not sent to any more minions. Minions that already have it continue.
     #[command(after_help = "Example:\n  saltern job pause 20261123000630290107")]
     Pause {
-        /// The job id
+        /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
     /// Resume a paused job
     #[command(after_help = "Example:\n  saltern job resume 20261123000630290107")]
     Resume {
-        /// The job id
+        /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
-    /// Stop sending a job to minions, and request the minions that may be running it to stop
+    /// Cancel a job, and stop it on the minions that are running it
     #[command(after_help = "Example:\n  saltern job kill 20261123000630290107")]
     Kill {
-        /// The job id
+        /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
 }
@@ -109,7 +114,7 @@ fn print_job_list(page: JobPage, session: &mut Session) -> Result<u8, CliError> 
     let next = page.next;
     session.screen.show(&JobListPage(page))?;
     if let Some(next) = next {
-        session.screen.note(&format!("For older ones add --before {next}"))?;
+        session.screen.note(&format!("To list older jobs, add --before {next}"))?;
     }
     Ok(0)
 }
@@ -128,9 +133,10 @@ async fn explain_missing(
     let mut view = lookup::fetch_job_outline(jid, session).await?;
     view.missing.append(&mut view.unmatched);
     if view.missing.is_empty() {
-        session.screen.note("Every targeted minion has answered.")?;
+        session.screen.note("Every targeted minion has returned.")?;
     } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete()) {
-        session.screen.note(&format!("Who is connected is known from {coverage} only."))?;
+        session.screen.note(&format!("Connection status is based on {coverage} only, so it may be \
+                                 incomplete."))?;
     }
 
     session.screen.show(&MissingMinionsPage(view.missing))?;
@@ -370,23 +376,24 @@ impl Printable for KillResultPage {
 
     fn nested(&self) -> String {
         let KillResult { killed, not_started: not_started_count, jid, targeted } = &self.0;
-        let minions =
-            |count: usize| format!("{count} {}", if count == 1 { "minion" } else { "minions" });
+        let minions = |count: usize| plural(count, "minion");
         let shown = style::paint(KEY, &killed.to_string());
         let mut text = String::new();
         if *not_started_count > 0 {
             let not_started_count = minions(cast::saturating::<usize>(*not_started_count));
             text.push_str(&format!(
-                "{not_started_count} that had not accepted {shown} will not be given it.\n"
+                "Job {shown} will not be sent to {not_started_count} that had not accepted it \
+                 yet.\n"
             ));
         }
 
         match jid {
             Some(jid) => text.push_str(&format!(
-                "Asked {} to stop {shown}. Whether they did: saltern job show {jid}\n",
+                "Requested {} to stop job {shown}. To check the result, run: saltern job show \
+                 {jid}\n",
                 minions(targeted.len())
             )),
-            None => text.push_str("No minion runs it.\n"),
+            None => text.push_str("No minion is running the job.\n"),
         }
 
         text

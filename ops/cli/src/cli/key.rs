@@ -35,7 +35,9 @@ pub enum KeyCommand {
         #[arg(long)]
         include_decided: bool,
     },
-    /// Reject keys and remember the rejection. Minions that were accepted are disconnected
+    /// Reject keys, so that their minions cannot connect
+    ///
+    /// The rejection is remembered. Minions that were accepted before are disconnected.
     #[command(after_help = "Example:\n  saltern key reject 'old-*' --include-decided")]
     Reject {
         #[command(flatten)]
@@ -47,7 +49,9 @@ pub enum KeyCommand {
         #[arg(short = 'y', long)]
         yes: bool,
     },
-    /// Delete keys. Their minions can enrol again and then wait to be accepted
+    /// Delete keys
+    ///
+    /// A minion whose key was deleted can submit it again. The key then has to be accepted again.
     #[command(after_help = "Example:\n  saltern key delete web-a")]
     Delete {
         #[command(flatten)]
@@ -61,11 +65,11 @@ pub enum KeyCommand {
 /// A key state by which `saltern key list` can filter, named as in the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum KeyStateFilter {
-    /// The minion can run jobs
+    /// The key is accepted, so the minion can run jobs
     Accepted,
-    /// The key claims a minion id that already has another key
+    /// The key was submitted for a minion id that already has a different key
     Denied,
-    /// The key waits to be accepted or rejected
+    /// The key is waiting to be accepted or rejected
     #[value(alias = "unaccepted")]
     Pending,
     /// The key was rejected, and the rejection is remembered
@@ -94,8 +98,8 @@ pub struct Selection {
     /// Select every key
     #[arg(long, conflicts_with_all = ["glob", "fingerprint"])]
     all: bool,
-    /// Select the key with this fingerprint, or the only one that begins with these digits (at
-    /// least 8). If an id is given too, only that minion's keys are considered
+    /// Select the key with this fingerprint, or with this unique prefix of at least 8 digits. If
+    /// you also specify a minion id, only that minion's keys are considered
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
 }
@@ -108,7 +112,8 @@ impl Selection {
             (Some(id), Some(fingerprint)) => {
                 let minion = id.parse::<MinionId>().map_err(|error| {
                     CliError::Usage(format!(
-                        "{error}: with --fingerprint, give the id of one minion"
+                        "{error}; with --fingerprint, specify a single minion id instead of a \
+                         glob"
                     ))
                 })?;
                 KeySelection::Key { minion, fingerprint }
@@ -177,7 +182,7 @@ impl Decision {
     fn eligible_keys(self, include_decided: bool) -> &'static str {
         match (self, include_decided) {
             (Self::Accept | Self::Reject, false) => {
-                "unaccepted keys; --include-decided takes decided ones too"
+                "unaccepted keys; add --include-decided to include keys that were already decided"
             }
             (Self::Accept, true) => "unaccepted, rejected or denied keys",
             (Self::Reject, true) => "unaccepted, accepted or denied keys",
@@ -241,7 +246,7 @@ fn confirm(
     if yes || !selection.is_everything() {
         return Ok(());
     }
-    session.confirm(&format!("Every key would be {}.", decision.past_participle()))
+    session.confirm(&format!("The selection covers every minion. The matching keys will be {}.", decision.past_participle()))
 }
 
 /// Sends `decision` for the selected minion keys to the masters and prints the changes. With
@@ -269,8 +274,8 @@ async fn decide(
     let changes: KeyChanges = session.unwrap_response(answer)?;
     for minion in &changes.contested {
         session.screen.warn(&format!(
-            "{minion} has several keys and was left out: look at them with `saltern key show \
-             {minion}`"
+            "skipped {minion} because it has several keys; compare them with `saltern key show \
+             {minion}`, then select one with --fingerprint"
         ))?;
     }
 

@@ -34,11 +34,11 @@ pub struct JobFilter {
     /// List only jobs submitted by this user or token
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// List only jobs since this time: 12h (ago), 2026-11-23 or '2026-11-23 18:00'; UTC unless an
-    /// offset is given
+    /// List only jobs submitted since this time, such as 12h (ago), 2026-11-23 or '2026-11-23
+    /// 18:00'. Times are in UTC unless they have an offset
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub since: Option<LogicalTime>,
-    /// List only jobs until this time, in the same formats as --since
+    /// List only jobs submitted until this time, in the same formats as --since
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub until: Option<LogicalTime>,
 }
@@ -72,7 +72,8 @@ pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
         .or_else(in_utc)
         .and_then(|time| u64::try_from(time.as_microsecond()).ok());
     micros.map(LogicalTime::from_unix_micros).ok_or_else(|| {
-        format!("{text:?} is not a time: write 12h, 2026-11-23 or '2026-11-23 18:00'")
+        format!("invalid time {text:?}; use a duration such as 12h, a date such as 2026-11-23, or \
+                 '2026-11-23 18:00'")
     })
 }
 
@@ -211,7 +212,7 @@ pub fn report_unmatched(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     for MissingMinion { minion, reason, .. } in unmatched {
-        session.screen.error(&format!("{minion} was named and is left out: {reason}"))?;
+        session.screen.error(&format!("minion {minion} is listed in the target but was skipped: {reason}"))?;
     }
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
 }
@@ -223,7 +224,8 @@ pub fn report_unmatched(
 pub fn note_job_was_submitted(jid: JobId, command: &str, session: &mut Session) {
     // A write error is ignored, because printing the caller's error will run into it too.
     let _ = session.screen.note(&format!(
-        "The job {jid} was submitted and goes on. Do not repeat it; look it up: {command} {jid}"
+        "Job {jid} was submitted and continues to run, so do not submit it again. To see its \
+         results, run: {command} {jid}"
     ));
 }
 
@@ -248,6 +250,6 @@ mod tests {
         }
 
         assert!(parse_time("2h").expect("a span") < parse_time("1h").expect("a span"));
-        assert!(parse_time("last night").is_err_and(|error| error.contains("is not a time")));
+        assert!(parse_time("last night").is_err_and(|error| error.contains("invalid time")));
     }
 }

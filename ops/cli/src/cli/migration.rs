@@ -6,7 +6,7 @@
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{Printable, Screen, document};
+use crate::output::{plural, Printable, Screen, document};
 use saltern_lab::markup::escape_xml;
 use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
@@ -22,7 +22,10 @@ Examples:
   saltern assess /srv/salt --pillar-root /srv/pillar
   saltern assess /srv/salt /srv/formulas/nginx --grains grains.json --against-salt
 
-Exit codes: 0 switch, 1 something is refused, differs or could not be judged, 2 the tree has no SLS")]
+Exit codes:
+  0   the tree is ready for Saltern
+  1   something is unsupported, differs from Salt or could not be assessed
+  2   the tree has no SLS files")]
 pub struct AssessArguments {
     /// The directories of the state tree, as in file_roots
     #[arg(value_name = "TREE", required = true)]
@@ -46,15 +49,20 @@ pub struct AssessArguments {
 /// The subcommands of `saltern state`, which work on a state tree on this machine.
 #[derive(Debug, clap::Subcommand)]
 pub enum StateCommand {
-    /// Run the state tests, which are NAME.test.yaml files next to the SLS files
+    /// Run the tests of a state tree
+    ///
+    /// The tests for NAME.sls are in the file NAME.test.yaml next to it.
     #[command(after_help = "\
-States are applied on a throwaway copy of this machine's files, which needs root.
+States are applied to a temporary copy of this machine's files. This requires root.
 
 Examples:
   saltern state test --render-only
   saltern state test nginx --file-root /srv/salt --junit report.xml
 
-Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
+Exit codes:
+  0   no test failed
+  1   a test failed
+  2   no tests were found")]
     Test {
         /// The SLS names whose tests to run [default: all]
         sls: Vec<String>,
@@ -104,11 +112,13 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     };
 
     if assessment.sls == 0 {
-        screen.error("the tree has no SLS: name the directories that file_roots names")?;
+        screen.error("no SLS files found in the state tree; pass the directories that are listed \
+                      in Salt's file_roots")?;
         return Ok(EXIT_NO_MATCH);
     }
     if !assessment.ready && arguments.site.pillar_root.is_empty() {
-        screen.warn("the pillar is empty: --pillar-root names its directory")?;
+        screen.warn("the tree was assessed with an empty pillar, which may cause failures; pass \
+                     the pillar directory with --pillar-root")?;
     }
 
     screen.show(&assessment)?;
@@ -144,7 +154,8 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
 
     if cases.0.is_empty() {
         screen.error(
-            "the tree has no test: put NAME.test.yaml beside NAME.sls, or see --file-root",
+            "no state tests found; create NAME.test.yaml next to NAME.sls, or pass the state tree \
+             with --file-root",
         )?;
         return Ok(EXIT_NO_MATCH);
     }
@@ -203,7 +214,8 @@ async fn run_and_parse<T: DeserializeOwned>(
 ) -> Result<Result<T, u8>, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::Input {
         path: minion_program(),
-        cause: format!("{error}; this needs the package saltern-minion, in the same version"),
+        cause: format!("{error}; this command needs the package saltern-minion in the same \
+                        version as `saltern`"),
     };
 
     let output = async { command.spawn()?.wait_with_output().await }
@@ -233,7 +245,7 @@ impl Printable for Assessment {
 
         // List each built-in function that the tree uses, with the first location that uses it.
         let mut text =
-            format!("{} SLS, rendered for {minions}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
+            format!("{}, rendered for {minions}\n\n{}\n", plural(self.sls, "SLS file"), paint(HEAD, "Built in"));
         for (function, locations) in &self.native {
             let more = if locations.len() > 1 {
                 format!(" and {} more", locations.len() - 1)
@@ -256,7 +268,7 @@ impl Printable for Assessment {
         }
 
         if let Some(same) = self.same_as_salt {
-            text += &format!("\nStock Salt gives the same data in {same} renderings.\n");
+            text += &format!("\nStock Salt produces the same data in {}.\n", plural(same, "rendering"));
         }
         format!("{text}\n{}\n", paint(if self.ready { TEXT } else { BAD }, &self.verdict))
     }
@@ -277,12 +289,12 @@ impl Printable for Assessment {
 fn heading(kind: FindingKind) -> &'static str {
     match kind {
         FindingKind::Refused => "Refused",
-        FindingKind::Mismatch => "Stock Salt renders other data",
-        FindingKind::Unknown => "Could not be judged here",
-        FindingKind::Bridge => "Needs the bridge",
-        FindingKind::Unreached => "Not built in, where no rendering came to",
-        FindingKind::Differs => "Works in another way than under Salt",
-        FindingKind::Exposed => "A minion could obtain it by inventing a grain (use labels)",
+        FindingKind::Mismatch => "Renders differently in stock Salt",
+        FindingKind::Unknown => "Could not be assessed on this machine",
+        FindingKind::Bridge => "Needs the Python bridge",
+        FindingKind::Unreached => "Not built in, but in a branch that no assessed minion uses",
+        FindingKind::Differs => "Behaves differently than in Salt",
+        FindingKind::Exposed => "Exposed to any minion that forges a grain (use labels instead)",
     }
 }
 

@@ -11,11 +11,11 @@ use saltern_wire::{Map, Value};
 /// The subcommands of `saltern mine`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MineCommand {
-    /// Read the newest value that minions published for a function
+    /// Show the latest value that each targeted minion has published for a mine function
     #[command(after_help = "Example:\n  saltern mine get -G roles:web network.ip_addrs -o json")]
     Get {
-        /// The minions: a glob over minion ids, or the kind of expression that -E, -L, -G or -C
-        /// selects
+        /// The minions to target: a glob of minion ids, unless a target option selects another kind
+        /// of expression
         #[arg(value_name = "TARGET")]
         expression: String,
         /// The mine function or alias
@@ -45,7 +45,7 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     if !has_values {
         session
             .screen
-            .note(&format!("No minion that {target} matches has published {function}."))?;
+            .note(&format!("No minion that matches {target} has published {function} to the mine."))?;
     }
 
     let code =

@@ -85,16 +85,18 @@ pub const EXIT_PIPE: u8 = 141;
 const EXIT_CODES: &str =
     "\
 Exit codes:
-  0   done
-  1   a minion failed, or the thing asked for does not exist
-  2   nothing matched
+  0   success
+  1   a minion failed, something was not found, or a change conflicts with the cluster's state
+  2   the target or selection matched nothing
   3   some targeted minions did not return
-  64  the command line is wrong
-  65  an archive is not whole
-  66  a file cannot be read
+  64  invalid command line or request
+  65  the backup is damaged
+  66  an input file cannot be read
   69  no master is reachable
-  75  no quorum, or the outcome is unknown: try again
-  77  denied
+  70  internal error
+  74  the output cannot be written
+  75  no quorum, the master is busy, or the outcome is unknown; try again
+  77  permission denied
 
 Examples:
   saltern key accept 'web-*'
@@ -102,7 +104,7 @@ Examples:
   saltern run -G os:Debian cmd.run 'uptime' -o json
   saltern --server https://m1.example.org --ca-fingerprint 4f… --token-file ~/.saltern cluster status";
 
-/// Run commands on many machines through any of several masters.
+/// Run commands and apply states on minions, and manage a Saltern cluster
 #[derive(Debug, Parser)]
 #[command(
     name = "saltern",
@@ -123,7 +125,7 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Asks(ApiCommand),
-    /// Back up the cluster's data, and inspect backups
+    /// Save, inspect and verify backups of the cluster
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Check the cluster and this machine for problems, and suggest fixes
@@ -136,12 +138,12 @@ enum Command {
     /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Inject faults, and measure how the cluster copes
+    /// Inject failures into the cluster and measure how it recovers
     #[command(subcommand)]
     Drill(drill::DrillCommand),
-    /// Start a cluster on this machine and demonstrate the failures that it survives
+    /// Start a temporary cluster on this machine and demonstrate a failover
     Demo(crate::demo::DemoArguments),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     #[command(after_help = "Example:\n  saltern completion bash > /etc/bash_completion.d/saltern")]
     Completion {
         /// The shell to print the script for
@@ -154,7 +156,7 @@ enum Command {
         #[arg(value_name = "DIR")]
         dir: std::path::PathBuf,
     },
-    /// Write the manual pages of this program and of its Salt-compatible commands
+    /// Write the manual pages for saltern and the Salt-compatible commands
     #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
     Man {
         /// The output directory, which is created if necessary
@@ -185,16 +187,16 @@ enum ApiCommand {
     /// Read the data that minions publish to the mine
     #[command(subcommand)]
     Mine(mine::MineCommand),
-    /// Inspect minions
+    /// List, label and move minions
     #[command(subcommand)]
     Minion(minion::MinionCommand),
     /// Inspect and manage the masters
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Read and change replicated settings
+    /// Show and change cluster settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Watch masters and the slowest jobs on one screen
+    /// Show a live view of the masters and the slowest jobs
     Top(top::TopArguments),
     /// Follow the cluster's events
     #[command(subcommand)]
@@ -222,7 +224,7 @@ pub enum CliError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The output cannot be written, for example because the pipe is closed or the disk is full.
-    #[error("cannot write: {0}")]
+    #[error("cannot write output: {0}")]
     Output(#[from] io::Error),
     /// An input file cannot be read.
     #[error("{}: {cause}", path.display())]
@@ -241,10 +243,10 @@ pub enum CliError {
         error: saltern_wire::archive::ArchiveError,
     },
     /// A signal such as Ctrl-C interrupted the command. The field is the exit code.
-    #[error("interrupted: nothing was kept")]
+    #[error("the download of the backup was interrupted by a signal; no file was saved")]
     Interrupted(u8),
     /// The operator declined the confirmation prompt.
-    #[error("nothing was changed")]
+    #[error("cancelled; nothing was changed")]
     Declined,
     /// The demo failed.
     #[error("{0:#}")]
@@ -295,8 +297,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
 
     // Reject global options that do not apply to the command, and otherwise run it.
     let result = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
-        let message = "--request-id repeats a write whose outcome was unknown, \
-                       and this command sends no such write: leave it out";
+        let message = "--request-id does not apply to this command, because it only retries \
+                       writes whose outcome was unknown; remove the option";
         Err(CliError::Usage(message.into()))
     } else if let Command::Asks(command) = cli.command {
         // These commands run in an API session, which holds the screen until they finish.
@@ -320,7 +322,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
         }
     } else if cli.global.as_of {
         Err(CliError::Usage(
-            "--as-of is for commands that show one answer of a master: leave it out".into(),
+            "--as-of does not apply to this command, because it does not show a single response \
+             from a master; remove the option".into(),
         ))
     } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
         print_written_files(

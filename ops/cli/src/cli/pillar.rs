@@ -13,10 +13,14 @@ use serde_json::json;
 /// The subcommands of `saltern pillar`.
 #[derive(Debug, clap::Subcommand)]
 pub enum PillarCommand {
-    /// Show the pillar of a minion, or why it does not render; secrets are masked
+    /// Show a minion's pillar, with secrets masked
+    ///
+    /// If the pillar fails to render, the command shows the error.
     #[command(after_help = "Example:\n  saltern pillar show web-1 -o yaml")]
     Show(PillarSelection),
-    /// Show which files and lines contributed to a value; later ones override earlier ones
+    /// Show which files and lines contributed to a pillar value
+    ///
+    /// Later entries override earlier ones.
     #[command(after_help = "Example:\n  saltern pillar explain web-1 nginx:port")]
     Explain {
         #[command(flatten)]
@@ -104,9 +108,9 @@ impl Printable for PillarExplanation {
         let line = |PillarOrigin { environment, location, via, value }: &PillarOrigin| {
             let via = via.join(", ");
             if via.is_empty() {
-                format!("{location} says {value}")
+                format!("{location} sets {value}")
             } else {
-                format!("{location} says {value} ({environment}, from {via})")
+                format!("{location} sets {value} ({environment}, from {via})")
             }
         };
 

@@ -23,22 +23,30 @@ use std::time::Duration;
 /// The commands that plan or apply state changes.
 #[derive(Debug, clap::Subcommand)]
 pub enum PlanCommand {
-    /// Show what applying states would change, on which minions, and why
+    /// Show what applying states would change, without changing anything
+    ///
+    /// The command shows each change, the minions that it affects and its cause. It prints a plan
+    /// id that you can pass to `saltern apply`.
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
     )]
     Plan(StateSelection),
-    /// Apply exactly the changes of a plan, and refuse those whose state has changed since
+    /// Apply the changes in a plan from `saltern plan`
+    ///
+    /// A minion refuses to apply a state that has changed since the plan was made.
     #[command(
         after_help = "Examples:\n  saltern apply 20261123000630290107 web-1\n  saltern apply \
                             20261123000630290107 -b 10% --failhard"
     )]
     Apply(ApplyArguments),
-    /// Show what has changed on minions since states were last applied; exits with 1 if anything
-    /// has
-    #[command(after_help = "Example:\n  saltern drift '*' -o table")]
+    /// Show what has changed on minions since states were last applied
+    #[command(after_help = "Example:\n  saltern drift '*' -o table\n\n\
+                            Exits with 1 if a minion has drifted or a state failed, and with 3 if \
+                            a minion did not return.")]
     Drift(StateSelection),
-    /// Apply the current revision; offline minions get the newest revision when they reconnect
+    /// Apply the current revision of the states, including on minions that are offline
+    ///
+    /// An offline minion applies the newest revision when it reconnects.
     #[command(after_help = "Example:\n  saltern deploy 'laptop-*' base,vpn")]
     Deploy(StateSelection),
 }
@@ -46,11 +54,12 @@ pub enum PlanCommand {
 /// Arguments that select the minions and the states for `plan`, `drift` and `deploy`.
 #[derive(Debug, clap::Args)]
 pub struct StateSelection {
-    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
+    /// The minions to target: a glob of minion ids, unless a target option selects another kind of
+    /// expression
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// SLS names (default: those in the top file), and the options saltenv=, pillarenv=, pillar=,
-    /// exclude= and failhard=
+    /// The SLS names, and any of the options saltenv=, pillarenv=, pillar=, exclude= and failhard=
+    /// [default: the states in the top file]
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
@@ -62,16 +71,16 @@ pub struct StateSelection {
 /// The arguments of `saltern apply`.
 #[derive(Debug, clap::Args)]
 pub struct ApplyArguments {
-    /// The id that `saltern plan` printed
+    /// The plan id that `saltern plan` or `saltern drift` printed
     plan: PlanId,
-    /// Apply the plan only to those of its minions that match this target
+    /// Apply the plan only to the minions in it that match this target
     #[arg(value_name = "TARGET", default_value = "*")]
     expression: String,
-    /// Show the plan again, and apply nothing
+    /// Show the plan again instead of applying it
     #[arg(long, conflicts_with = "expression")]
     show: bool,
-    /// Keep the job open this long for minions that are offline: 1h, 7d
-    #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
+    /// Keep the job open this long for offline minions, for example 1h or 7d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     queue: Option<Duration>,
     /// Run on this many minions at a time: a number, or a percentage such as 10%
     #[arg(short, long, value_name = "N|N%")]
@@ -124,7 +133,8 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
     {
         Ok(()) => show_changes(&command, PlanId { jid, within: None }, session).await,
         Err(CliError::Interrupted(code)) => {
-            session.screen.note(&format!("\nThe job goes on: saltern job show {jid}"))?;
+            session.screen.note(&format!("\nThe job continues to run. To see its results, run: saltern job \
+                                 show {jid}"))?;
             Ok(code)
         }
         Err(error) => Err(error),
@@ -252,7 +262,7 @@ async fn show_changes(
     // Suggest the next command: apply the plan, or inspect the job.
     match (command, report.plan) {
         (_, Some(plan)) if !report.changes.is_empty() => {
-            session.screen.note(&format!("To do exactly this: saltern apply {plan}"))?
+            session.screen.note(&format!("To apply this plan, run: saltern apply {plan}"))?
         }
         (PlanCommand::Deploy(_), _)
             if report
@@ -261,14 +271,15 @@ async fn show_changes(
                 .any(|missing| matches!(missing.state, Progress::Waiting | Progress::Held)) =>
         {
             session.screen.note(&format!(
-                "Absent minions catch up when they return: saltern job show {}",
+                "Offline minions will apply the states when they reconnect. To check, run: \
+                 saltern job show {}",
                 id.jid
             ))?;
         }
         _ if report.changes.is_empty() && report.missing.is_empty() => {}
         _ => session
             .screen
-            .note(&format!("Every state of every minion: saltern job show {}", id.jid))?,
+            .note(&format!("For the full results, run: saltern job show {}", id.jid))?,
     }
 
     let failed = !report.errors.is_empty()

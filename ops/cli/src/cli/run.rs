@@ -14,7 +14,7 @@ use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
-use crate::output::{Format, Printable, ndjson, nested};
+use crate::output::{plural, Format, Printable, ndjson, nested};
 use saltern_wire::api::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
@@ -29,8 +29,9 @@ use std::time::Duration;
 #[command(
     allow_negative_numbers = true,
     after_help = "\
-Where a function takes text (a command, a name, a jid) it gets what you typed. Other arguments are numbers, true, false, lists
-and mappings where they look like it. NAME=VALUE passes one by name. What begins with a dash stands behind --.
+A text argument, such as a command, a name or a job id, is passed exactly as you typed it. Other
+arguments are parsed as numbers, booleans, lists or mappings if they look like one. Put -- before
+arguments that begin with a dash.
 
 Examples:
   saltern run '*' test.ping
@@ -39,19 +40,24 @@ Examples:
   saltern run 'laptop-*' --queue 7d cmd.run 'apt-get -y upgrade'
   saltern run 'web-*' -b 10% --failhard cmd.run 'systemctl restart nginx'
 
-Exit codes: 0 all minions returned, 1 some failed, 2 nothing matched, 3 some did not return"
+Exit codes:
+  0   all minions returned successfully
+  1   the function failed on at least one minion
+  2   no minion matched the target
+  3   at least one minion did not return"
 )]
 pub struct RunArguments {
-    /// The minions: a glob over minion ids, or the kind of expression that -E, -L, -G or -C selects
+    /// The minions to target: a glob of minion ids, unless a target option selects another kind of
+    /// expression
     #[arg(value_name = "TARGET")]
     expression: String,
     /// The function to run, as module.function
     function: String,
-    /// The arguments of the function
+    /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
     #[command(flatten)]
     target: TargetOptions,
-    /// Print the job's id and do not wait
+    /// Print the job id and exit without waiting for returns
     #[arg(long = "async")]
     no_wait: bool,
     /// Stop waiting after this many seconds without a new return, unless a connected minion is
@@ -64,20 +70,20 @@ pub struct RunArguments {
         value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
-    /// Let minions accept the job for this long: 90s, 5m, 1h [default: the setting job_ttl_ms]
-    #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
+    /// How long minions can accept the job before it expires, for example 90s or 1h [default: the
+    /// cluster setting job_ttl_ms]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Keep the job open this long for offline minions; the same as --ttl, meant for spans such as
-    /// 7d
-    #[arg(long, value_name = "SPAN", value_parser = parse_duration, conflicts_with = "ttl")]
+    /// Keep the job open this long for offline minions, for example 7d. This is another name for
+    /// --ttl
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "ttl")]
     queue: Option<Duration>,
     /// Run on this many minions at a time: a number, or a percentage such as 10%. The batch
     /// continues if this command exits
     #[arg(short, long, value_name = "N|N%", visible_alias = "batch-size")]
     batch: Option<BatchSize>,
-    /// Wait this long after a minion returns before giving its slot in the batch to the next: 5,
-    /// 90s, 5m
-    #[arg(long, value_name = "SPAN", value_parser = parse_duration, requires = "batch")]
+    /// Wait this long after a minion finishes before starting the next one, for example 90s or 5m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "batch")]
     batch_wait: Option<Duration>,
     /// Stop the batch as soon as a minion fails; offline minions do not count as failed
     #[arg(long, requires = "batch")]
@@ -91,10 +97,10 @@ pub struct RunArguments {
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
-    /// Print the job's id first, and report each switch to another master
+    /// Print the job id first, and report each switch to another master
     #[arg(short, long)]
     verbose: bool,
-    /// Print the job's id first
+    /// Print the job id first
     #[arg(long)]
     show_jid: bool,
 }
@@ -265,7 +271,7 @@ async fn fetch_remaining_outcomes(
                 .unwrap_or_default()
                 .trim_end_matches(':')
                 .to_owned();
-            tally.mark_pending_as_missing(&format!("not known: {first_line}"));
+            tally.mark_pending_as_missing(&format!("result unknown: {first_line}"));
             Ok(Some(error))
         }
     }
@@ -366,7 +372,7 @@ fn print_final_report(
     }
     if !missing.is_empty() {
         let all = tally.returns().len() + missing.len();
-        session.screen.error(&format!("{} of {all} minions did not return", missing.len()))?;
+        session.screen.error(&format!("{} of {} did not return; to find out why, run `saltern job why {}`", missing.len(), plural(all, "minion"), tally.jid))?;
     }
 
     Ok(())

@@ -16,19 +16,26 @@ use std::io::{self, IsTerminal, Read};
 /// The subcommands of `saltern secret`.
 #[derive(Debug, clap::Subcommand)]
 pub enum SecretCommand {
-    /// Set a secret's value from standard input. Without options, an existing secret keeps its
-    /// minions and a new one is given to no minion
+    /// Store a secret, reading its value from standard input
+    ///
+    /// Without --minion or --label, an existing secret keeps its recipients, and a new secret has
+    /// none.
     #[command(after_help = "Example:\n  saltern secret set db/password --label role=db\n\n\
                             Templates read it as {{ secret('db/password') }}.")]
     Set(SecretArguments),
-    /// Change which minions are given a secret; without options, no minion is
+    /// Choose which minions receive a secret
+    ///
+    /// The selection replaces the previous one. Without --minion or --label, no minion receives the
+    /// secret.
     #[command(after_help = "Example:\n  saltern secret give db/password --minion 'db-*' --label \
                             stage=prod")]
     Give(SecretArguments),
     /// List secrets, without their values
     #[command(after_help = "Example:\n  saltern secret list -o table")]
     List,
-    /// Delete a secret; templates that read it fail from then on
+    /// Delete a secret
+    ///
+    /// Templates that still read the secret will fail to render.
     #[command(after_help = "Example:\n  saltern secret delete db/password")]
     Delete {
         /// The name of the secret
@@ -44,10 +51,12 @@ pub enum SecretCommand {
 pub struct SecretArguments {
     /// The name by which templates refer to the secret
     name: String,
-    /// Only minions whose id matches this glob; if repeated, one of the globs must match
+    /// Give the secret only to minions whose id matches this glob. If repeated, any of the globs
+    /// may match
     #[arg(long = "minion", value_name = "GLOB")]
     minions: Vec<String>,
-    /// Only minions with this label; if repeated, a minion needs all of the labels
+    /// Give the secret only to minions with this label. If repeated, a minion needs all of the
+    /// labels
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_label)]
     labels: Vec<(String, String)>,
 }
@@ -63,8 +72,8 @@ impl SecretArguments {
 
         if readers.labels.len() < self.labels.len() {
             return Err(CliError::Usage(
-                "a label is named twice, and no minion has two values of one: \
-                 give them a common label"
+                "--label is repeated with the same name, but a minion has only one value for each \
+                 label; give the minions a common label and select that"
                     .into(),
             ));
         }
@@ -99,11 +108,11 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
         }
         SecretCommand::Delete { name, yes } => {
             if !yes {
-                session.confirm(&format!("The value of {name} will be lost."))?;
+                session.confirm(&format!("This permanently deletes the secret {name}."))?;
             }
             let response = session.client.post("/v1/secrets/delete", &SecretName { name }).await?;
             let SecretName { name } = session.unwrap_response(response)?;
-            session.screen.note(&format!("The secret {name} is deleted."))?;
+            session.screen.note(&format!("Deleted secret {name}."))?;
         }
     }
 
@@ -130,7 +139,8 @@ fn read_value(name: &str) -> Result<String, CliError> {
         io::read_to_string(io::stdin().take(2 * SECRET_BYTES_MAX as u64))
     };
     let text = read.map_err(|error| {
-        CliError::Usage(format!("standard input: {error}; give binary data as base64"))
+        CliError::Usage(format!("cannot read the secret from standard input: {error}; the value \
+                                 must be text, so encode binary data as base64"))
     })?;
 
     let value = if text.lines().count() == 1 { text.trim_end_matches(['\r', '\n']) } else { &text };

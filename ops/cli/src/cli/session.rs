@@ -60,7 +60,8 @@ impl Session {
                 (stale_ms / 1_000).to_string()
             };
             self.screen.warn(&format!(
-                "this answer is {age} s old: no quorum (asked {})",
+                "no quorum: this data from {} is {age} s old and may be out of date; run `saltern \
+                 cluster status` to see which masters are down",
                 response.master
             ))?;
         }
@@ -71,7 +72,7 @@ impl Session {
                 let age =
                     stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
                 self.screen
-                    .note(&format!("as of {as_of}, revision {revision}, by {master}: {age}"))?;
+                    .note(&format!("as of {as_of}, log index {revision}, from {master}: {age}"))?;
             }
             self.screen.set_freshness_stamp(json!({
                 "revision": revision,
@@ -92,7 +93,8 @@ impl Session {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
             let message =
-                format!("{question} Cannot ask, stdin is not a terminal: add --yes to go ahead");
+                format!("cannot ask for confirmation because stdin is not a terminal; pass --yes \
+                         to confirm: {question}");
             return Err(CliError::Usage(message));
         }
 

@@ -9,7 +9,7 @@
 
 use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
-use crate::output::{Format, Printable, Screen, document, nested};
+use crate::output::{plural, Format, Printable, Screen, document, nested};
 use crate::termination::termination_signal;
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
@@ -40,29 +40,35 @@ const READ_BYTES: usize = 1024 * 1024;
 /// The subcommands of `saltern snapshot`, which work on backups.
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
-    /// Save the cluster's whole state to a file, from a master that is up to date
-    #[command(after_help = "Example:\n  saltern snapshot save /backup/saltern.archive\n\n\
-                            A cluster is made of it with `saltern-master restore`, \
-                            which needs the root key that `saltern-master init` wrote.")]
+    /// Save a backup of the cluster state to a file
+    ///
+    /// The backup comes from a master that is up to date, and is verified before the command exits.
+    #[command(after_help = "Example:\n  saltern snapshot save /backup/saltern.backup\n\n\
+                            Restore a backup with `saltern-master restore`. This needs the root \
+                            key that `saltern-master init` wrote.")]
     Save {
-        /// The archive file to write
+        /// The backup file to write
         file: PathBuf,
-        /// Overwrite an existing file
+        /// Overwrite the file if it exists
         #[arg(long)]
         force: bool,
     },
-    /// Show an archive's cluster, its position in the log and how much it contains. Only reads the
-    /// file; needs no master
-    #[command(after_help = "Example:\n  saltern snapshot inspect /media/safe/saltern.snapshot")]
+    /// Show where and when a backup was made, and how much it contains
+    ///
+    /// The command only reads the file, and does not need a master.
+    #[command(after_help = "Example:\n  saltern snapshot inspect /backup/saltern.backup")]
     Inspect {
-        /// The archive file
+        /// The backup file
         file: PathBuf,
     },
-    /// Check every byte of an archive and report where it is damaged. Only reads the file; needs no
-    /// master. Exits with 0 if it is intact, and 65 if not
-    #[command(after_help = "Example:\n  saltern snapshot verify /media/safe/saltern.snapshot")]
+    /// Check that a backup is intact
+    ///
+    /// The command checks every byte and reports where the file is damaged. It does not need a
+    /// master.
+    #[command(after_help = "Example:\n  saltern snapshot verify /backup/saltern.backup\n\n\
+                            Exits with 0 if the backup is intact, and with 65 if it is damaged.")]
     Verify {
-        /// The archive file
+        /// The backup file
         file: PathBuf,
     },
 }
@@ -85,7 +91,8 @@ pub async fn run(
             let mut client = global.client(entropy)?;
             if file.exists() && !force {
                 let message =
-                    format!("{} exists: choose another name, or add --force", file.display());
+                    format!("{} already exists; choose another file name, or pass --force to \
+                             overwrite it", file.display());
                 return Err(CliError::Usage(message));
             }
 
@@ -97,21 +104,19 @@ pub async fn run(
             // environment.
             if let Some(count) = verified.end.counts.get("environments_lacking") {
                 screen.note(&format!(
-                    "Saved without the files of {count} environments, which are lost or corrupt: \
-                     keep older archives, and see `saltern doctor`."
-                ))?;
+                    "The backup was saved without the files of {}, because they are lost or \
+                     corrupt. Keep your older backups, and run `saltern doctor`.", plural(*count, "environment")))?;
                 screen.show(&ArchiveOutput { file, verified })?;
                 return Ok(1);
             }
 
+            screen.show(&ArchiveOutput { file, verified })?;
             if screen.format() == Format::Nested {
                 screen.note(
-                    "Whole and on the disk. Restoring it needs the root key that `saltern-master \
-                     init` wrote.",
+                    "To restore this backup, you need the root key that `saltern-master init` \
+                     wrote.\nBackup saved and verified.",
                 )?;
             }
-
-            screen.show(&ArchiveOutput { file, verified })?;
         }
         SnapshotCommand::Inspect { file } => {
             let verified = verify_archive(&file)?;
@@ -128,7 +133,7 @@ pub async fn run(
             let sections = verified.sections;
             let written_by = &verified.written_by;
             screen.write_data(&format!(
-                "{} is whole: {sections} sections with {bytes} bytes, sealed by {written_by}\n",
+                "{} is intact: {sections} sections, {bytes} bytes, written by {written_by}\n",
                 file.display()
             ))?;
         }
@@ -201,8 +206,8 @@ async fn download_archive(
 ) -> Result<VerifiedArchive, CliError> {
     let download_failed = |cause: String| {
         let message = format!(
-            "the archive broke off ({server}: {cause}); \
-             nothing was kept, ask again or another master"
+            "the download of the backup from {server} was interrupted: {cause}; no file was \
+             saved, so try again or use another master with --server"
         );
         CliError::Client(ClientError::Refused {
             failure: ApiError::new(ApiErrorCode::Busy, message),
@@ -224,7 +229,7 @@ async fn download_archive(
             Ok(None) => break,
             Err(_) => {
                 return Err(download_failed(format!(
-                    "nothing came for {} s",
+                    "no data received for {} s",
                     CHUNK_TIMEOUT.as_secs()
                 )));
             }
@@ -317,7 +322,10 @@ impl Printable for ArchiveOutput {
     }
 
     fn nested(&self) -> String {
-        nested::text(&self.facts(), nested::ORDERED)
+        // JSON has the time in microseconds, which people cannot read.
+        let mut facts = self.facts();
+        facts["time"] = self.verified.head.time.to_string().into();
+        nested::text(&facts, nested::ORDERED)
     }
 
     fn table(&self) -> Table {
@@ -325,7 +333,7 @@ impl Printable for ArchiveOutput {
             "FILE",
             "CLUSTER",
             "GENERATION",
-            "REVISION",
+            "LOG INDEX",
             "TIME",
             "BYTES",
             "JOBS",
@@ -368,7 +376,9 @@ mod tests {
             "{text}"
         );
 
-        // A flipped bit is reported with its section.
+        assert!(text.contains(&page.verified.head.time.to_string()), "{text}");
+
+// A flipped bit is reported with its section.
         let mut corrupted = SMALL.to_vec();
         let at = SMALL.len() - 100;
         corrupted[at] ^= 1;

@@ -14,16 +14,17 @@ pub struct TargetOptions {
     /// TARGET is a list of ids, separated by commas
     #[arg(short = 'L', long = "list")]
     list: bool,
-    /// TARGET is GRAIN:GLOB, for example os:Debian
+    /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
     #[arg(short = 'G', long = "grain")]
     grain: bool,
-    /// TARGET is a compound expression: G@ E@ L@ I@ J@ terms and globs, joined by and, or, not, ( )
+    /// TARGET is a compound expression, for example 'G@os:Debian and not db-*'. It combines globs
+    /// and G@, E@, L@, I@ and J@ terms with and, or, not and parentheses
     #[arg(short = 'C', long = "compound")]
     compound: bool,
-    /// TARGET is KEY:GLOB over the pillar, for example role:web
+    /// TARGET is KEY:GLOB and matches a pillar value, for example role:web
     #[arg(short = 'I', long = "pillar")]
     pillar: bool,
-    /// TARGET is KEY:REGEX over the pillar
+    /// TARGET is KEY:REGEX and matches a pillar value with a regular expression
     #[arg(short = 'J', long = "pillar-pcre")]
     pillar_regex: bool,
 }

@@ -13,7 +13,9 @@ use std::time::Duration;
 /// The subcommands of `saltern token`.
 #[derive(Debug, clap::Subcommand)]
 pub enum TokenCommand {
-    /// Create a token and print it; it cannot be shown again
+    /// Create an API token
+    ///
+    /// The token is printed only once.
     #[command(after_help = "Examples:\n  saltern token create ci --role operator --function \
                             'test.*' --function state.apply --target 'web-*' --ttl 30d\n  saltern \
                             token create grafana --role viewer --ttl 366d > grafana.token")]
@@ -23,37 +25,37 @@ pub enum TokenCommand {
         /// The token's role: viewer, operator or admin
         #[arg(long)]
         role: Role,
-        /// For an operator token: a glob of functions that it may run; repeatable
+        /// Allow an operator token to run the functions that match this glob; may be repeated
         #[arg(long = "function", value_name = "GLOB")]
         functions: Vec<String>,
-        /// For an operator token: a function that it may run only with matching arguments. Each
-        /// pattern is a regular expression for a whole argument, as in '{function: cmd.run, args:
-        /// ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
+        /// Allow an operator token to run a function only with matching arguments; may be repeated.
+        /// Each pattern is a regular expression that must match an entire argument, as in
+        /// '{function: cmd.run, args: ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'
         #[arg(long = "call", value_name = "YAML", value_parser = parse_call_pattern)]
         calls: Vec<CallPattern>,
-        /// A glob of minions that an operator token may run jobs on, and whose data an operator or
-        /// viewer token may read; repeatable. A viewer token without this option may read all
+        /// Allow the token to read the data of minions that match this glob, and an operator token
+        /// to run jobs on them; may be repeated. Without this option, a viewer token can read all
         /// minions
         #[arg(long = "target", value_name = "GLOB")]
         targets: Vec<String>,
-        /// For an operator token: an environment that it may push to, such as files/base or
-        /// 'pillar/dev-*'; a leading + also allows forced pushes; repeatable
+        /// Allow an operator token to push to these environments, such as files/base or
+        /// 'pillar/dev-*'; may be repeated. A leading + also allows forced pushes
         #[arg(long, value_name = "TREE/GLOB")]
         push: Vec<String>,
-        /// The token's lifetime, at most 366d
-        #[arg(long, default_value = "30d", value_parser = super::duration::parse)]
+        /// How long the token is valid, at most 366d
+        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = super::duration::parse)]
         ttl: Duration,
     },
-    /// List the tokens, without their secrets
+    /// List the API tokens, without their secrets
     #[command(after_help = "Example:\n  saltern token list -o table")]
     List,
-    /// Revoke a token immediately
+    /// Revoke an API token immediately
     #[command(after_help = "Example:\n  saltern token revoke ci")]
     Revoke {
         /// The token's name or id
         token: String,
     },
-    /// Show the caller's identity and permissions
+    /// Show who you are authenticated as, and your permissions
     #[command(after_help = "Example:\n  saltern token whoami")]
     Whoami,
 }
@@ -89,9 +91,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
 
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
-                    "This is the token {name}, good until {expires}. \
-                     It is shown once: keep it in a file of mode 0600 and name that with \
-                     --token-file."
+                    "Created token {name}, which expires at {expires}. It is shown only once: \
+                     save it in a file with mode 0600, and pass that file with --token-file."
                 ))?;
             }
         }
@@ -105,7 +106,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
             let revoked: TokenRecord = session.unwrap_response(response)?;
             session.screen.note(&format!(
-                "The token {} ({}) is no longer valid.",
+                "Revoked token {} ({}).",
                 revoked.name, revoked.id
             ))?;
             session.screen.show(&Tokens(vec![revoked]))?;
@@ -131,7 +132,7 @@ fn format_permissions(grant: &Grant) -> String {
 fn parse_call_pattern(text: &str) -> Result<CallPattern, String> {
     let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
     serde_saphyr::from_str(text)
-        .map_err(|error| format!("{}; write {form}", error.without_snippet()))
+        .map_err(|error| format!("invalid call pattern: {}; use the form {form}", error.without_snippet()))
 }
 
 /// The output of `token create`. The default format prints only the token, so that it can be piped.
@@ -172,7 +173,7 @@ impl Printable for Tokens {
 
     fn table(&self) -> Table {
         let mut table =
-            Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "MADE BY"]);
+            Table::new(&["NAME", "ID", "ROLE", "FUNCTIONS", "TARGETS", "EXPIRES", "CREATED BY"]);
         for TokenRecord { id, name, grant, created_by, expires, created: _ } in &self.0 {
             let functions = format_permissions(grant);
             let targets = grant.targets.join(",");

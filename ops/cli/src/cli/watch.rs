@@ -25,8 +25,9 @@ use tokio::time::sleep;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// The error message for a command that `--watch` cannot repeat.
-const NOT_WATCHABLE: &str = "--watch repeats what only reads and ends: lists, show, get, status, \
-                       forecast, why, audit, doctor, plan, report";
+const NOT_WATCHABLE: &str = "--watch cannot repeat this command; it works only with read-only \
+                             commands that exit, such as list, show, get, status, forecast, why, \
+                             audit, doctor, drill plan and drill report";
 
 /// Returns whether `--watch` may repeat `command`, one of the commands that use a shared `Session`.
 /// It may if the command only reads and exits by itself.

@@ -19,7 +19,7 @@ pub enum Outputter {
     /// Indented text
     #[default]
     Nested,
-    /// State runs listed state by state, and everything else as nested; the default
+    /// State results one by one, and all other returns as nested (the default)
     Highstate,
     /// JSON
     Json,

@@ -101,7 +101,8 @@ pub struct UnsupportedFlag {
 pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-c", "--config-dir", "--saltfile"],
-        instead: "there is no Salt configuration here: name masters in SALTERN_SERVER",
+        instead: "Saltern does not read Salt's configuration; set SALTERN_SERVER to choose the \
+                  masters",
     },
     UnsupportedFlag {
         flags: &[
@@ -114,11 +115,12 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
             "--username",
             "--password",
         ],
-        instead: "a token proves who asks: SALTERN_TOKEN_FILE",
+        instead: "external authentication is not supported; set SALTERN_TOKEN_FILE to a file with \
+                  an API token",
     },
     UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
-    UnsupportedFlag { flags: &["--hard-crash"], instead: "there is no traceback to show" },
-    UnsupportedFlag { flags: &["--config-dump"], instead: "use saltern config get" },
+    UnsupportedFlag { flags: &["--hard-crash"], instead: "there are no Python tracebacks to show; remove the option" },
+    UnsupportedFlag { flags: &["--config-dump"], instead: "use `saltern config get` to show the cluster settings" },
 ];
 
 /// Returns the Salt program that the file name in `program_path` (usually `argv[0]`) denotes, or
@@ -178,8 +180,8 @@ pub struct CommonOptions {
         help_heading = "Output Options"
     )]
     pub force_color: bool,
-    /// The log level. At info, salt-call names each state as it begins; the other programs log
-    /// nothing
+    /// The log level. At info, salt-call prints each state as it starts. The other programs ignore
+    /// this option
     #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_level: Option<String>,
     /// Accepted for compatibility with scripts, and ignored
@@ -330,7 +332,7 @@ fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
         && let Some(refused) = find_unsupported_flag(salt_command, flag)
     {
-        eprintln!("ERROR: {} does not take {flag} here: {}", salt_command.name(), refused.instead);
+        eprintln!("ERROR: {} does not support {flag} in Saltern: {}", salt_command.name(), refused.instead);
         return EXIT_USAGE;
     }
 

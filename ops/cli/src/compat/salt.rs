@@ -6,6 +6,7 @@
 //! finds these minions with `saltutil.find_job`. Saltern reads the job's progress from the cluster
 //! and does not query the minions.
 
+use crate::output::plural;
 use super::form::{Outputter, SaltFormat};
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
@@ -27,49 +28,50 @@ use std::time::Duration;
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
-        instead: "target by glob, -E, -L, -G, -I, -J or -C",
+        instead: "target minions with a glob, or with -E, -L, -G, -I, -J or -C",
     },
     UnsupportedFlag {
         flags: &["-H", "--hosts", "--ssh", "--roster"],
-        instead: "there is no salt-ssh",
+        instead: "Saltern has no salt-ssh; install saltern-minion on the host instead",
     },
     UnsupportedFlag {
         flags: &["--return", "--return_config", "--return_kwargs"],
-        instead: "returns are kept in the cluster: salt-run jobs.lookup_jid, \
-                  or follow salt-run state.event",
+        instead: "returns are stored in the cluster; read them with `salt-run jobs.lookup_jid`, \
+                  or follow them with `salt-run state.event`",
     },
-    UnsupportedFlag { flags: &["--metadata"], instead: "jobs carry no metadata" },
+    UnsupportedFlag { flags: &["--metadata"], instead: "jobs have no metadata; remove the option" },
     UnsupportedFlag {
         flags: &["--module-executors", "--executor-opts"],
-        instead: "every job has a supervisor of its own",
+        instead: "executors cannot be chosen; remove the option",
     },
     UnsupportedFlag {
         flags: &["--args-stdin", "--args-separator", "--no-parse"],
-        instead: "write arguments as words",
+        instead: "pass each argument as a separate word on the command line",
     },
     UnsupportedFlag {
         flags: &["--batch-safe-limit", "--batch-safe-size"],
-        instead: "use -b; a batch goes on without this terminal",
+        instead: "use -b to run the job in batches",
     },
     UnsupportedFlag {
         flags: &["-d", "--doc", "--documentation"],
-        instead: "run the function sys.doc",
+        instead: "run the function sys.doc instead",
     },
     UnsupportedFlag {
         flags: &["--start-event"],
-        instead: "saltern job why JID MINION says who has accepted a job",
+        instead: "use `saltern job why JID MINION` to see whether a minion has started a job",
     },
     UnsupportedFlag {
         flags: &["--preview-target"],
-        instead: "saltern minion list and saltern minion show say what a target meets",
+        instead: "use `saltern minion list` and `saltern minion show` to see the ids and grains \
+                  that a target can match",
     },
     UnsupportedFlag {
         flags: &["-p", "--progress"],
-        instead: "follow a batch with -v, or the cluster with saltern top",
+        instead: "use -v to follow a batch, or `saltern top` to watch the cluster",
     },
     UnsupportedFlag {
         flags: &["-g", "--gather-job-timeout"],
-        instead: "who still runs a job is known without asking",
+        instead: "the masters already track which minions are running a job; remove the option",
     },
 ];
 
@@ -80,36 +82,38 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     version,
     allow_negative_numbers = true,
     override_usage = "salt [options] '<target>' <function> [arguments]",
-    about = "Salt's command line for a Saltern cluster: run functions on many machines in parallel",
+    about = "Salt-compatible command that runs a function on minions",
     after_help = "Example:\n  salt 'web-*' cmd.run 'systemctl restart nginx' -b 10%\n\n\
-                  The masters are those of SALTERN_SERVER, or the socket of this machine. \
-                  What differs from Salt on\n\
-                  purpose: /usr/share/doc/saltern/differences-from-salt.md"
+                  The command uses the masters in SALTERN_SERVER, or else the master on this \
+                  machine.\nDifferences from Salt are listed in \
+                  /usr/share/doc/saltern/differences-from-salt.md"
 )]
 pub struct Arguments {
-    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
+    /// The minions to target: a glob of minion ids, unless a target option selects another kind of
+    /// expression
     #[arg(value_name = "target")]
     expression: String,
     /// The function to run, as module.function
     function: String,
     /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
-    /// TARGET is a regular expression over ids
+    /// TARGET is a regular expression that matches minion ids
     #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
     regex: bool,
     /// TARGET is a list of ids, separated by commas or spaces
     #[arg(short = 'L', long = "list", group = "kind", help_heading = "Target Options")]
     list: bool,
-    /// TARGET is GRAIN:GLOB
+    /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
     #[arg(short = 'G', long = "grain", group = "kind", help_heading = "Target Options")]
     grain: bool,
-    /// TARGET is a compound expression: G@ E@ L@ I@ J@ terms and globs, joined by and, or, not, ( )
+    /// TARGET is a compound expression, for example 'G@os:Debian and not db-*'. It combines globs
+    /// and G@, E@, L@, I@ and J@ terms with and, or, not and parentheses
     #[arg(short = 'C', long = "compound", group = "kind", help_heading = "Target Options")]
     compound: bool,
-    /// TARGET is KEY:GLOB over the pillar, for example role:web
+    /// TARGET is KEY:GLOB and matches a pillar value, for example role:web
     #[arg(short = 'I', long = "pillar", group = "kind", help_heading = "Target Options")]
     pillar: bool,
-    /// TARGET is KEY:REGEX over the pillar
+    /// TARGET is KEY:REGEX and matches a pillar value with a regular expression
     #[arg(short = 'J', long = "pillar-pcre", group = "kind", help_heading = "Target Options")]
     pillar_regex: bool,
     /// Stop waiting after this many seconds without a return, unless a minion is still running the
@@ -125,7 +129,7 @@ pub struct Arguments {
     /// Print all returns together at the end
     #[arg(short, long = "static")]
     at_end: bool,
-    /// Print the job's id and do not wait
+    /// Print the job id and exit without waiting for returns
     #[arg(long = "async")]
     no_wait: bool,
     /// Stop the batch as soon as a minion fails
@@ -134,7 +138,7 @@ pub struct Arguments {
     /// Run on only this many of the targeted minions, chosen at random
     #[arg(long, value_name = "SUBSET", value_parser = clap::value_parser!(u32).range(1..))]
     subset: Option<u32>,
-    /// Print the job's id first
+    /// Print the job id first
     #[arg(short, long)]
     verbose: bool,
     /// Leave minions that do not return out of the results
@@ -143,14 +147,13 @@ pub struct Arguments {
     /// List minions that do not return among the results; this is the default
     #[arg(long, conflicts_with = "hide_timeout")]
     show_timeout: bool,
-    /// Print the job's id first
+    /// Print the job id first
     #[arg(long)]
     show_jid: bool,
     /// Run on this many minions at a time: a number, or a percentage such as 10%
     #[arg(short, long, value_name = "BATCH", visible_alias = "batch-size")]
     batch: Option<BatchSize>,
-    /// Wait this many seconds after a minion returns before giving its slot in the batch to the
-    /// next
+    /// Wait this many seconds after a minion finishes before starting the next one
     #[arg(long, value_name = "BATCH_WAIT")]
     batch_wait: Option<f64>,
     /// Print a summary at the end
@@ -210,7 +213,8 @@ impl Arguments {
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
-            CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more"))
+            CliError::Usage(format!("invalid --batch-wait {wait_s}; specify a number of seconds, 0 or \
+                                 more"))
         })?;
         let wait_ms = cast::millis(wait);
 
@@ -305,7 +309,7 @@ async fn wait_and_report(
     // A signal or an error ended the wait early. With `--static`, nothing has been printed yet, so
     // print the returns received so far.
     if arguments.at_end {
-        tally.mark_pending_as_missing("it was not waited for");
+        tally.mark_pending_as_missing("the command stopped waiting before the minion returned");
         session.screen.write_data(&arguments.renderer().format_all(&tally))?;
     }
 
@@ -473,9 +477,8 @@ fn print_final_report(
             .collect();
         let all = tally.returns().len() + missing.len();
         session.screen.error(&format!(
-            "{} of {all} minions did not return: {}",
-            missing.len(),
-            names.join(", ")
+            "{} of {} did not return: {}",
+            missing.len(), plural(all, "minion"), names.join(", ")
         ))?;
     }
 

@@ -14,27 +14,28 @@ use std::process::Stdio;
 
 /// The flags of `salt-call` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
-    UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items" },
+    UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items instead" },
     UnsupportedFlag {
         flags: &["-d", "--doc", "--documentation"],
-        instead: "run the function sys.doc",
+        instead: "run the function sys.doc instead",
     },
     UnsupportedFlag {
         flags: &["-m", "--module-dirs", "--states-dir"],
-        instead: "the functions are part of the program",
+        instead: "functions are built into the program, so there are no module directories; \
+                  remove the option",
     },
     UnsupportedFlag {
         flags: &["--return", "--metadata", "--set-metadata"],
-        instead: "nothing is recorded of a local call",
+        instead: "local calls are not recorded; remove the option",
     },
-    UnsupportedFlag { flags: &["--master"], instead: "the running minion chooses the master" },
+    UnsupportedFlag { flags: &["--master"], instead: "the running minion chooses the master; remove the option" },
     UnsupportedFlag {
         flags: &["--refresh-grains-cache", "--skip-grains"],
-        instead: "grains are read anew every time",
+        instead: "grains are collected again for every call; remove the option",
     },
     UnsupportedFlag {
         flags: &["--no-return-event"],
-        instead: "nothing is recorded of a local call",
+        instead: "local calls never send a return event; remove the option",
     },
 ];
 
@@ -45,7 +46,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     version,
     allow_negative_numbers = true,
     override_usage = "salt-call [options] <function> [arguments]",
-    about = "Salt's command line for one machine: runs a function here",
+    about = "Salt-compatible command that runs a function on this machine",
     after_help = "Example:\n  salt-call grains.item os osrelease --out=json"
 )]
 pub struct Arguments {
@@ -105,7 +106,8 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     // `Command::output` is avoided because it would capture stderr, which the operator must see.
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
         let cause =
-            format!("{error}; salt-call needs the program saltern-minion (package saltern-minion)");
+            format!("{error}; salt-call needs the program saltern-minion, so install the package \
+                     saltern-minion");
         CliError::Input { path: program.clone(), cause }
     })?;
     let code = output
@@ -128,7 +130,8 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         Err(_) if code != 0 => {}
         Err(error) => {
             let cause = format!(
-                "it printed invalid JSON ({error}): it and salt-call need the same version"
+                "the program printed invalid JSON ({error}); install the same version of \
+                 saltern-minion and salt-call"
             );
             return Err(CliError::Input { path: program, cause });
         }

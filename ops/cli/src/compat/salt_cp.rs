@@ -46,12 +46,14 @@ pub const REFUSED: &[UnsupportedFlag] = &[];
     name = "salt-cp",
     version,
     override_usage = "salt-cp [options] '<target>' SOURCE... DEST",
-    about = "Salt's command line for a Saltern cluster: copy small files to many machines",
+    about = "Salt-compatible command that copies small files to minions",
     after_help = "Example:\n  salt-cp 'web-*' motd /etc/motd\n\n\
-                  All who may read jobs can read what is copied."
+                  Do not copy secrets: anyone who is allowed to read jobs can read the copied \
+                  files."
 )]
 pub struct Arguments {
-    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
+    /// The minions to target: a glob of minion ids, unless a target option selects another kind of
+    /// expression
     #[arg(value_name = "target")]
     expression: String,
     /// The files or directories to copy from this machine
@@ -59,19 +61,19 @@ pub struct Arguments {
     sources: Vec<PathBuf>,
     /// The destination file or directory on the minions
     dest: String,
-    /// TARGET is a regular expression over ids
+    /// TARGET is a regular expression that matches minion ids
     #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
     regex: bool,
     /// TARGET is a list of ids, separated by commas
     #[arg(short = 'L', long, group = "kind", help_heading = "Target Options")]
     list: bool,
-    /// TARGET is GRAIN:GLOB
+    /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
     #[arg(short = 'G', long, group = "kind", help_heading = "Target Options")]
     grain: bool,
-    /// Give the copies the modes of their sources
+    /// Preserve the file modes of the sources
     #[arg(short = 'C', long)]
     chunked: bool,
-    /// A file or directory outside the sources that links may lead to; repeatable
+    /// Allow symbolic links to point to this file or directory outside the sources; may be repeated
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
     /// Accepted for compatibility with scripts; nothing is ever compressed
@@ -152,9 +154,9 @@ impl CopyJobs {
         self.bytes += metadata.len().max(ENTRY_BYTES);
 
         if self.bytes > BYTES_MAX {
-            let remedy = "put it into the state tree, and run cp.get_file or cp.get_dir";
+            let remedy = "add the files to the state tree, and run cp.get_file or cp.get_dir";
             return Err(io::Error::other(format!(
-                "salt-cp copies at most 16 MiB in 1,024 files: {remedy}"
+                "the sources exceed salt-cp's limit of 16 MiB or 1,024 files; {remedy}"
             )));
         }
 
@@ -173,7 +175,7 @@ impl CopyJobs {
 
         if !metadata.is_file() {
             return Err(io::Error::other(format!(
-                "{} is neither a file nor a directory",
+                "cannot copy {}: not a regular file or directory",
                 source.display()
             )));
         }

@@ -5,6 +5,7 @@
 //! Salt does. If standard input is not a terminal, it requires `--yes`. Salt would treat the end of
 //! its input as a yes.
 
+use crate::output::plural;
 use super::form::Outputter;
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
@@ -20,7 +21,7 @@ use serde_json::json;
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-p", "--print", "-P", "--print-all"],
-        instead: "a fingerprint says as much as the key: -f and -F",
+        instead: "use -f or -F to print the fingerprints of keys",
     },
     UnsupportedFlag {
         flags: &[
@@ -33,19 +34,20 @@ pub const REFUSED: &[UnsupportedFlag] = &[
             "--signature-path",
             "--pub",
         ],
-        instead: "a minion makes its own key at its first start",
+        instead: "each minion generates its own key when it first starts",
     },
     UnsupportedFlag {
         flags: &["--preserve-minions", "--rotate-aes-key"],
-        instead: "a minion that loses its key loses its sessions at once",
+        instead: "a minion is disconnected as soon as its key is deleted or rejected; remove the \
+                  option",
     },
     UnsupportedFlag {
         flags: &["-u", "--user"],
-        instead: "who asks is proved by the socket or a token",
+        instead: "you are identified by your Unix user or by an API token; remove the option",
     },
     UnsupportedFlag {
         flags: &["--finger-hash", "--hash-type"],
-        instead: "fingerprints are SHA-256",
+        instead: "fingerprints always use SHA-256; remove the option",
     },
 ];
 
@@ -54,14 +56,14 @@ pub const REFUSED: &[UnsupportedFlag] = &[
 #[command(
     name = "salt-key",
     version,
-    about = "Salt's command line for keys: which minions may work",
+    about = "Salt-compatible command that lists, accepts, rejects and deletes minion keys",
     after_help = "Example:\n  salt-key -a 'web-*' -y"
 )]
 pub struct Arguments {
-    /// List keys: acc, pre (or un), den, rej, all
+    /// List the keys in this category
     #[arg(short, long, value_name = "ARG", group = "verb", help_heading = "Actions")]
     list: Option<KeyCategory>,
-    /// List all keys: the default
+    /// List all keys (the default)
     #[arg(short = 'L', long, group = "verb", help_heading = "Actions")]
     list_all: bool,
     /// Accept keys that match this glob
@@ -356,7 +358,7 @@ async fn change_keys(
         arguments.common.print_message(confirmation_text(action, &selected).trim_end(), session)?;
     }
     if !arguments.yes {
-        session.confirm(&format!("{} keys would be {}.", selected.len(), action.past_tense()))?;
+        session.confirm(&format!("{} will be {}.", plural(selected.len(), "key"), action.past_tense()))?;
     }
 
     // Change the keys. A key that is ambiguous or has changed meanwhile is reported and skipped.
@@ -368,9 +370,9 @@ async fn change_keys(
         {
             let id = &key.minion;
             session.screen.error(&format!(
-                "{id} has several keys, and one of them may be a stranger's: \
-                 compare `saltern key show {id}` with `saltern-minion fingerprint` there, \
-                 then `saltern key accept --fingerprint`"
+                "{id} has several keys, and one may belong to an impostor; compare `saltern key \
+                 show {id}` with `saltern-minion fingerprint` on the minion, then run `saltern \
+                 key accept --fingerprint HEX`"
             ))?;
             code = 1;
             continue;

@@ -95,7 +95,7 @@ fn unsupported_salt_flag_is_rejected_with_advice() {
         ("salt -N group1 test.ping", "-N", "-G"),
         ("salt -c /etc/other * test.ping", "-c", "SALTERN_SERVER"),
         ("salt-key --gen-keys=x", "--gen-keys", "own key"),
-        ("salt-call --states-dir=x test.ping", "--states-dir", "part of the program"),
+        ("salt-call --states-dir=x test.ping", "--states-dir", "built into the program"),
     ] {
         let error = parse(line).expect_err(line);
         assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {error}");

@@ -5,6 +5,7 @@
 //! independently of what the cluster reports. Probes on the surviving masters measure how long
 //! writes pause, and how long the leader's minions take to reconnect.
 
+use crate::output::plural;
 use super::DemoNarrator;
 use super::report::FailoverReport;
 use super::states::StatesDemo;
@@ -52,7 +53,7 @@ pub async fn kill_leader_during_burst(
         (0..cluster.fleet.masters.len()).filter(|index| *index != leader).collect();
     anyhow::ensure!(
         !survivors.is_empty(),
-        "a single master leaves no survivor; start at least three"
+        "cannot demonstrate a failover with a single master; pass --masters 3 or more"
     );
     let orphaned = attached_to(cluster, survivors[0], leader).await?;
 
@@ -63,8 +64,7 @@ pub async fn kill_leader_during_burst(
     narrator.print_line("");
     narrator.print_line(&format!(
         // "The plan" is the state run that `states` has prepared.
-        "Now {job_count} jobs of {minion_count} returns each, and the plan; \
-         {} leads and dies in the middle.",
+        "Next: {job_count} jobs on {} each, and the plan. The leader, {}, will be killed halfway through.", plural(minion_count, "minion"),
         cluster.fleet.masters[leader].name.as_str()
     ));
 
@@ -78,7 +78,8 @@ pub async fn kill_leader_during_burst(
         if index == job_count / 2 {
             states.start_applying(narrator).await?;
             let process =
-                cluster.fleet.masters[leader].process.take().context("the leader was running")?;
+                cluster.fleet.masters[leader].process.take().context("cannot kill the demo's leader because it is not running; this is \
+                                 a bug")?;
             narrator.print_line(&format!(
                 "kill -9 {} ({})",
                 process.id(),
@@ -92,7 +93,7 @@ pub async fn kill_leader_during_burst(
         tokio::time::sleep(JOB_PAUSE).await;
     }
 
-    let killed_at = killed_at.context("the leader was killed")?;
+    let killed_at = killed_at.context("the demo did not kill the leader; this is a bug")?;
 
     narrator.show_progress("waiting for every return");
     burst.settle(&mut client, RETURNS_TIMEOUT).await?;

@@ -22,6 +22,7 @@ pub mod states;
 pub mod tour;
 pub mod web_ui;
 
+use crate::output::plural;
 use crate::output::Format;
 use crate::termination::termination_signal;
 use report::FailoverReport;
@@ -40,22 +41,22 @@ const REGIONS_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// The command-line arguments of `saltern demo`.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
-#[command(after_help = "Example:\n  saltern demo --masters 3 --minions 8 --once\n  saltern demo \
+#[command(after_help = "Examples:\n  saltern demo --masters 3 --minions 8 --once\n  saltern demo \
                         --regions eu,us,ap --rtt 80,150,220 --once")]
 pub struct DemoArguments {
-    /// Number of masters to start
+    /// The number of masters to start
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     pub masters: u16,
-    /// Number of minions to start
+    /// The number of minions to start
     #[arg(long, value_name = "N", default_value_t = 8)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=200))]
     pub minions: u16,
-    /// Region labels, assigned to the masters round-robin
+    /// The region names, which are assigned to the masters in turn
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "eu,us,ap")]
     pub regions: Vec<String>,
-    /// Round-trip time in milliseconds for each pair of regions: for eu,us,ap the order is eu-us,
-    /// eu-ap, us-ap. With this option the demo shows the loss of a region
+    /// Simulate these round-trip times between the regions, in milliseconds, and demonstrate the
+    /// loss of a region. For the regions eu,us,ap the order is eu-us, eu-ap, us-ap
     #[arg(long, value_name = "MS,…", value_delimiter = ',')]
     pub rtt: Vec<u64>,
     /// Stop everything at the end instead of leaving the cluster running
@@ -126,10 +127,11 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         result = demo => result?,
         () = timeout_if_once(arguments.once, time_limit) => {
             anyhow::bail!(
-                "the demo did not finish within {time_limit:?}; is the machine very busy?"
+                "the demo timed out after {time_limit:?}; the machine may be overloaded, so try \
+                 again with fewer --minions"
             )
         }
-        _ = &mut interrupt => anyhow::bail!("interrupted; everything it started is stopped"),
+        _ = &mut interrupt => anyhow::bail!("the demo was interrupted; all of its processes have been stopped"),
     };
 
     // Check that signing in to the web UI works, then print the report with the UI's address.
@@ -138,12 +140,12 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
         outcome.print(&mut narrator);
         narrator.print_line("");
         narrator.print_line(&format!(
-            "The web page, where signing in was just tried:  {}",
+            "Sign in to the web UI at:  {}",
             login.address
         ));
         narrator.print_line(&format!("  token  {}", login.token));
         narrator.print_line(
-            "  A browser warns once: it does not know the CA that this cluster made for itself.",
+            "  Your browser will show a certificate warning, because the cluster uses its own CA.",
         );
     } else {
         let mut document = serde_json::to_value(&outcome)?;
@@ -154,7 +156,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     if !arguments.once {
         tour::print_next_steps(&cluster, &mut narrator);
         interrupt.await;
-        narrator.print_line("stopping everything");
+        narrator.print_line("Stopping the demo cluster.");
     }
 
     // Dropping the masters and minions stops their processes.
@@ -234,16 +236,14 @@ async fn start_and_demonstrate(
     };
 
     narrator.print_line(&format!(
-        "A cluster of {} masters and {} minions, in {}",
-        plan.masters,
-        plan.minions,
+        "Starting a cluster of {} and {} in {}", plural(plan.masters, "master"), plural(plan.minions, "minion"),
         dir.display()
     ));
 
     // Start all processes, and report how long that took.
     let mut cluster = Cluster::bring_up(plan, &mut |step| narrator.show_progress(step)).await?;
     let startup_time = clock.monotonic().saturating_sub(started);
-    narrator.print_line(&format!("It is up after {:.1} s.", startup_time.as_secs_f64()));
+    narrator.print_line(&format!("The cluster started in {:.1} s.", startup_time.as_secs_f64()));
 
     // The multi-region demo replaces the usual tour.
     if geography.is_some() {

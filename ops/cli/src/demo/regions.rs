@@ -11,6 +11,7 @@
 //! The report shows the measured pause next to the predicted one, and states plainly if the
 //! forecast was wrong.
 
+use crate::output::plural;
 use super::DemoNarrator;
 use anyhow::Context;
 use saltern_client::query;
@@ -49,20 +50,19 @@ pub fn distances(
     let round_trips: Vec<Duration> =
         round_trips_ms.iter().copied().map(Duration::from_millis).collect();
     let distances = Distances::between(regions, &round_trips)
-        .map_err(|error| anyhow::anyhow!("--rtt: {error}"))?;
+        .map_err(|error| anyhow::anyhow!("invalid --rtt: {error}"))?;
 
     anyhow::ensure!(
         masters >= regions.len(),
-        "{masters} masters cannot be in {} regions: start more with --masters, \
-         or name fewer with --regions",
-        regions.len()
+        "cannot spread {} over {} regions; start more masters with --masters, or list fewer \
+         regions with --regions", plural(masters, "master"), regions.len()
     );
 
     let longest_us = round_trips_ms.iter().max().copied().unwrap_or(0) * 1_000;
     let profile = Profile::fastest_for(longest_us).with_context(|| {
         let max_ms = Profile::Geo.round_trip_us_max() / 1_000;
         format!(
-            "--rtt: a round trip of {} ms is more than the {max_ms} ms that any profile bears",
+            "invalid --rtt: a round-trip time of {} ms exceeds the limit of {max_ms} ms",
             longest_us / 1_000
         )
     })?;
@@ -117,8 +117,8 @@ impl RegionsReport {
         narrator.print_line("");
 
         narrator.print_line(&format!(
-            "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. \
-             Load {:.1}.",
+            "Predicted pause in writes: {:.1} to {:.1} s. Measured: {:.1} s. The leader is now in \
+             {}. Load average: {:.1}.",
             from as f64 / 1e3,
             to as f64 / 1e3,
             self.write_gap_ms / 1e3,
@@ -127,7 +127,7 @@ impl RegionsReport {
         ));
 
         narrator.print_line(if self.passed() {
-            "The forecast was true."
+            "The forecast was correct."
         } else {
             "THE FORECAST WAS WRONG: see the figures above."
         });
@@ -145,7 +145,7 @@ pub async fn demonstrate_region_loss(
     narrator: &mut DemoNarrator,
 ) -> anyhow::Result<RegionsReport> {
     // Show the leader, the distance to each master, and the write latency from each region.
-    narrator.show_progress("waiting until every link is measured");
+    narrator.show_progress("measuring the latency between the masters");
     let status = wait_until_links_are_measured(cluster).await?;
 
     // The timing profile is the named set of Raft timeouts that the cluster uses.
@@ -153,11 +153,11 @@ pub async fn demonstrate_region_loss(
         .timing
         .as_ref()
         .map(|timing| timing.timing)
-        .context("the masters tell their timing")?;
+        .context("the demo's masters did not report their timing profile; this is a bug")?;
     let leader_region_before = region_of_leader(cluster, &status)?;
     narrator.print_line("");
     narrator.print_line(&format!(
-        "{} leads; the profile is {profile}. As {} measures it:",
+        "The leader is in {}, and the timing profile is {profile}. Round-trip times from {}:",
         leader_region_before, cluster.fleet.masters[0].name
     ));
 
@@ -183,13 +183,13 @@ pub async fn demonstrate_region_loss(
     // The forecast gives a range for the pause in writes, or none if the quorum would be lost.
     let (gap_min_ms, gap_max_ms) = forecast.write_gap_ms.with_context(|| {
         format!(
-            "without {leader_region_before} there is no majority: name more regions, \
-             or fewer masters in that one"
+            "the cluster would have no quorum without region {leader_region_before}; list more \
+             --regions, so that no region has half of the masters or more"
         )
     })?;
 
     narrator.print_line(&format!(
-        "  no writes for {:.1} to {:.1} s, then:",
+        "  writes would pause for {:.1} to {:.1} s, then:",
         gap_min_ms as f64 / 1e3,
         gap_max_ms as f64 / 1e3
     ));
@@ -197,8 +197,8 @@ pub async fn demonstrate_region_loss(
     for candidate in &forecast.after.candidates {
         let commit = candidate
             .commit_us
-            .map_or_else(|| "not known".into(), |us| format!("{} ms", us / 1_000));
-        narrator.print_line(&format!("  {} may lead, with commits in {commit}", candidate.name));
+            .map_or_else(|| "an unknown time".into(), |us| format!("{} ms", us / 1_000));
+        narrator.print_line(&format!("  {} could become the leader and commit writes in {commit}", candidate.name));
     }
 
     // Kill that region's masters while a probe keeps writing through the others.
@@ -212,8 +212,7 @@ pub async fn demonstrate_region_loss(
     probe.wait_for_writes(1).await?;
     narrator.print_line("");
     narrator.print_line(&format!(
-        "The region {leader_region_before} is lost: kill -9 of {} masters",
-        lost.len()
+        "Simulating the loss of region {leader_region_before}: kill -9 of {}", plural(lost.len(), "master")
     ));
     for index in &lost {
         if let Some(process) = cluster.fleet.masters[*index].process.take() {
@@ -280,13 +279,15 @@ async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<Clus
 
     tokio::time::timeout(MEASUREMENT_TIMEOUT, poll)
         .await
-        .context("the masters did not measure their distances in time")
+        .context("timed out waiting for the demo's masters to measure the latency between them; \
+                  the machine may be overloaded, so try again")
 }
 
 fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result<String> {
-    let leader = status.leader.as_ref().context("the cluster has no leader")?;
+    let leader = status.leader.as_ref().context("the demo cluster has no leader; the machine may be overloaded, \
+                                 so try again")?;
     let master = cluster.fleet.masters.iter().find(|master| master.name == *leader);
-    master.map(|master| master.region.clone()).context("the leader is one of ours")
+    master.map(|master| master.region.clone()).context("the leader is not one of the demo's masters; this is a bug")
 }
 
 /// Requests the first master's forecast of what would happen if `region` were lost.
@@ -354,7 +355,7 @@ mod tests {
         assert_eq!(chosen(&[2, 3, 40]).expect("fits"), Profile::Metro);
         assert_eq!(chosen(&[0, 1, 2]).expect("fits"), Profile::Lan);
         let refused = chosen(&[80, 150, 300]).expect_err("too far").to_string();
-        assert!(refused.contains("300 ms is more than the 250 ms"), "{refused}");
+        assert!(refused.contains("300 ms exceeds the limit of 250 ms"), "{refused}");
     }
 
     #[test]
@@ -365,6 +366,6 @@ mod tests {
         assert!(refused.contains("specify one for each of eu-us, eu-ap, us-ap"), "{refused}");
         let refused =
             distances(&regions("eu,us,ap"), &[80, 150, 220], 2).expect_err("too few").to_string();
-        assert!(refused.contains("2 masters cannot be in 3 regions"), "{refused}");
+        assert!(refused.contains("cannot spread 2 masters over 3 regions"), "{refused}");
     }
 }

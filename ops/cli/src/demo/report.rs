@@ -1,5 +1,6 @@
 //! The report on killing the leader during a burst of jobs.
 
+use crate::output::plural;
 use super::DemoNarrator;
 use serde::Serialize;
 
@@ -49,26 +50,26 @@ impl FailoverReport {
     pub fn print(&self, narrator: &mut DemoNarrator) {
         narrator.print_line("");
         narrator.print_line(&format!(
-            "{} jobs, {} returns due, {} recorded; {} lost, {} started twice.",
+            "{} jobs, {} returns expected, {} recorded; {} lost, {} started twice.",
             self.jobs, self.targeted, self.returned, self.lost, self.duplicates
         ));
 
         let agreement = if self.identical {
-            "the same on every surviving master"
+            "identical on every surviving master"
         } else {
-            "NOT the same on every master"
+            "NOT identical on every surviving master"
         };
-        narrator.print_line(&format!("Read from the survivors, they are {agreement}."));
+        narrator.print_line(&format!("The recorded returns are {agreement}."));
         narrator.print_line(&format!(
-            "Writes were away for {:.0} ms; the {} minions of the dead master for {:.0} ms (99th \
-             percentile). Load {:.1}.",
-            self.write_gap_ms, self.minions_moved, self.minion_gap_ms_p99, self.load
+            "Writes paused for {:.0} ms. The killed master's {} reconnected within {:.0} ms (99th \
+             percentile). Load average: {:.1}.",
+            self.write_gap_ms, plural(self.minions_moved, "minion"), self.minion_gap_ms_p99, self.load
         ));
 
         narrator.print_line(if self.passed() {
-            "Every promise was kept."
+            "All checks passed."
         } else {
-            "A PROMISE WAS BROKEN: see the figures above."
+            "A CHECK FAILED: see the figures above."
         });
     }
 }

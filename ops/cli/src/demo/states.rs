@@ -109,7 +109,7 @@ impl StatesDemo {
     /// minion, or the drift was not fixed.
     pub async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
         let (exit_success, exit_drift_found) = (0, 1);
-        let applying = self.applying.context("the plan is being applied")?;
+        let applying = self.applying.context("the demo did not start applying its plan; this is a bug")?;
         wait_and_print_output(applying, exit_success, narrator).await?;
 
         // Each run of the `reload` state appends one line to the file `reloads`.
@@ -118,14 +118,15 @@ impl StatesDemo {
         for root in &self.roots {
             let is_exact = read(root, CONFIG_FILE) == DESIRED_CONFIG
                 && read(root, "reloads").lines().count() == 1;
-            ensure!(is_exact, "the plan was not applied exactly once in {}", root.display());
+            ensure!(is_exact, "demo check failed: the plan was not applied exactly once in {}; \
+                               this is a bug", root.display());
         }
 
         // Cause drift on the last minion. `saltern drift` then exits with 1 and makes a plan to fix
         // it.
-        let edited = self.roots.last().context("there is a minion")?;
+        let edited = self.roots.last().context("the demo cluster has no minions; this is a bug")?;
         narrator.print_line(&format!(
-            "\nOn minion-{}, /{CONFIG_FILE} is edited by hand.",
+            "\nNow /{CONFIG_FILE} is edited by hand on minion-{}.",
             self.roots.len()
         ));
         std::fs::write(edited.join(CONFIG_FILE), DESIRED_CONFIG.replace("= 4", "= 64"))?;
@@ -133,7 +134,7 @@ impl StatesDemo {
         self.terminal.run(&format!("apply {plan}"), exit_success, narrator).await?;
         ensure!(
             read(edited, CONFIG_FILE) == DESIRED_CONFIG,
-            "the drift in {} was not mended",
+            "demo check failed: applying the plan did not fix the drift in {}; this is a bug",
             edited.display()
         );
         Ok(())
@@ -180,7 +181,7 @@ async fn wait_and_print_output(
 
     ensure!(
         output.status.code() == Some(exit_code),
-        "the command ended with {}: {stderr}",
+        "a `saltern` command in the demo exited unexpectedly ({}): {stderr}",
         output.status
     );
     Ok(stderr.split_whitespace().last().unwrap_or_default().to_owned())

@@ -28,7 +28,8 @@ pub async fn run_tour(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> any
 /// Waits until every master has all minion keys as accepted, and prints the count for each master.
 async fn show_keys(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
     narrator.print_line("");
-    narrator.print_line("The keys were accepted on master-1. Each master says what it holds:");
+    narrator.print_line("The minion keys were accepted on master-1 and replicated to every \
+                         master:");
 
     let minions = cluster.fleet.minions.len();
     for master_index in 0..cluster.fleet.masters.len() {
@@ -37,7 +38,7 @@ async fn show_keys(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow
             keys.iter().filter(|key| key.state == KeyState::Accepted).count() == minions
         };
         let listed = cluster
-            .wait(master_index, &format!("{name} to hold every key"), "/v1/keys", all_accepted)
+            .wait(master_index, &format!("{name} to have every key"), "/v1/keys", all_accepted)
             .await?;
         narrator.print_line(&format!("  {name}: {} accepted", listed.len()));
     }
@@ -81,8 +82,8 @@ async fn show_grain_targeting(
 async fn show_mine(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
     narrator.print_line("");
     narrator.print_line(
-        "$ saltern mine get '*' network.ip_addrs          (each minion reported to its own master; \
-         asked of master-2)",
+        "$ saltern mine get '*' network.ip_addrs          (through master-2; each minion reported \
+         to its own master)",
     );
 
     let minions = cluster.fleet.minions.len();
@@ -122,10 +123,10 @@ async fn run_job(
     let job = jobs::job(kind, expression, function, arguments);
     let view = jobs::run(&mut client, &job, JOB_TIMEOUT)
         .await
-        .with_context(|| format!("{function} on {expression}"))?;
+        .with_context(|| format!("cannot run {function} on {expression} in the demo"))?;
     anyhow::ensure!(
         view.missing.is_empty(),
-        "{function} on {expression}: {} did not return: {}",
+        "minion {} did not return the demo's {function} job for {expression}: {}",
         view.missing[0].minion,
         view.missing[0].reason
     );
@@ -148,7 +149,8 @@ fn print_returns(view: &JobView, narrator: &mut DemoNarrator) {
 pub fn print_next_steps(cluster: &Cluster, narrator: &mut DemoNarrator) {
     let cli = cluster.fleet.binaries().cli.display().to_string();
     narrator.print_line("");
-    narrator.print_line("The cluster goes on without its old leader. In another terminal:");
+    narrator.print_line("The cluster is still running, with a new leader. Try these commands in \
+                         another terminal:");
     narrator.print_line(&format!("  export SALTERN_SERVER={}", cluster.fleet.server_list()));
     narrator.print_line(&format!("  {cli} cluster status"));
     narrator.print_line(&format!("  {cli} run '*' cmd.run uptime"));
@@ -157,10 +159,10 @@ pub fn print_next_steps(cluster: &Cluster, narrator: &mut DemoNarrator) {
     let tree = cluster.fleet.masters[0].dir.with_file_name("salt");
     if tree.exists() {
         narrator.print_line(&format!(
-            "  {cli} files push {} && {cli} plan '*'      (after you have edited it)",
+            "  {cli} files push {} && {cli} plan '*'      (after editing the states)",
             tree.display()
         ));
     }
 
-    narrator.print_line("Ctrl-C stops everything and removes the directory.");
+    narrator.print_line("Press Ctrl-C to stop the cluster and remove its directory.");
 }

@@ -32,7 +32,7 @@ pub struct WebLogin {
 /// Fails if no master is running, its token file cannot be read, or signing in does not work.
 pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let running = cluster.fleet.masters.iter().find(|master| master.process.is_some());
-    let master = running.context("no master runs")?;
+    let master = running.context("cannot sign in to the demo's web UI because no master is running")?;
     let file = master.data().join("api.token");
     let token = std::fs::read_to_string(&file)
         .with_context(|| file.display().to_string())?
@@ -56,23 +56,24 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
 
     let login_response = send_request(cluster, &host, &post)
         .await
-        .with_context(|| format!("signing in at https://{host}/ui/"))?;
+        .with_context(|| format!("cannot sign in to the web UI at https://{host}/ui/"))?;
 
     // Load the start page with the session cookie from the response.
     let cookie = login_response.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = cookie.and_then(|cookie| cookie.split(';').next());
     let cookie = cookie.with_context(|| {
-        format!("https://{host}/ui/ does not take its own token: {login_response}")
+        format!("the web UI at https://{host}/ui/ rejected the master's own token; this is a bug: \
+                 {login_response}")
     })?;
     let get = format!(
         "GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"
     );
     let page = send_request(cluster, &host, &get)
         .await
-        .with_context(|| format!("looking at https://{host}/ui/"))?;
+        .with_context(|| format!("cannot load the web UI at https://{host}/ui/"))?;
     ensure!(
         page.starts_with("HTTP/1.1 200") && page.contains("<h1>Cluster</h1>"),
-        "https://{host}/ui/ says: {page}"
+        "the web UI at https://{host}/ui/ returned an unexpected page; this is a bug: {page}"
     );
     Ok(WebLogin { address: format!("https://{host}/ui/"), token })
 }
@@ -94,5 +95,5 @@ async fn send_request(cluster: &Cluster, host: &str, request: &str) -> anyhow::R
 
     tokio::time::timeout(REQUEST_TIMEOUT, exchange)
         .await
-        .with_context(|| format!("no answer within {REQUEST_TIMEOUT:?}"))?
+        .with_context(|| format!("timed out after {REQUEST_TIMEOUT:?}"))?
 }

@@ -26,7 +26,7 @@ impl Printable for JobChanges {
         }
 
         if !self.commands.is_empty() {
-            text += "commands that the tree ran to find out:\n";
+            text += "commands that the states ran during the dry run:\n";
             text.extend(
                 self.commands.keys().flat_map(|command| command.lines()).map(format_detail_line),
             );
@@ -40,7 +40,7 @@ impl Printable for JobChanges {
         for (reason, minions) in missing_by_reason {
             text += &format!(
                 "{} {} ({})\n",
-                paint(WARN, "no answer:"),
+                paint(WARN, "did not return:"),
                 format_minion_list(&minions),
                 sanitize(reason)
             );
@@ -77,7 +77,7 @@ impl Printable for JobChanges {
         rows.extend(
             self.missing
                 .iter()
-                .map(|missing| [missing.minion.as_str(), "no answer", "", &missing.reason, ""]),
+                .map(|missing| [missing.minion.as_str(), "did not return", "", &missing.reason, ""]),
         );
 
         // Print the rows of each minion together.
@@ -144,7 +144,7 @@ fn summary(report: &JobChanges) -> String {
         (changed.len(), "with changes"),
         (report.unchanged.len(), "unchanged"),
         (failed.len(), "with failures"),
-        (report.missing.len(), "without an answer"),
+        (report.missing.len(), "did not return"),
     ];
 
     let counts: Vec<_> = counts

@@ -270,7 +270,7 @@ impl ResultFilter {
     fn parse(text: &str) -> Result<Self, String> {
         let all = ["True", "False", "None"];
         match text.split(',').find(|word| !all.contains(word)) {
-            Some(word) => Err(format!("{word:?} is none of True, False, None")),
+            Some(word) => Err(format!("invalid result {word:?}; use True, False or None")),
             None => Ok(Self(all.map(|result| text.contains(result).then_some(result)))),
         }
     }
@@ -337,7 +337,7 @@ impl<'a> ParsedState<'a> {
 
         // The Salt bridge hands states that need Python to an installed Salt.
         if self.data["__engine__"] == "salt" {
-            rows.push(field("Engine", "stock Salt, through the bridge"));
+            rows.push(field("Engine", "stock Salt, through the Python bridge"));
         }
         if with_source && let Some(source) = self.data["__source__"].as_str() {
             let revision = self.data["__revision__"]

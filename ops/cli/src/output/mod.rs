@@ -28,11 +28,12 @@ pub use screen::Screen;
 
 use saltern_wire::Value;
 use serde::Serialize;
+use std::fmt::Display;
 
 /// The format in which data is written to stdout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Salt's indented text
+    /// Indented text, as Salt prints it
     #[default]
     Nested,
     /// One JSON document
@@ -95,4 +96,10 @@ pub fn text(result: &dyn Printable, format: Format) -> String {
         Format::Ndjson => result.lines().iter().map(ndjson::line).collect(),
         Format::Table => result.table().text(),
     }
+}
+
+/// Formats a count with its noun, such as `1 minion` or `3 minions`.
+pub fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    let suffix = if count == N::from(1) { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
 }

@@ -19,8 +19,8 @@ async fn existing_files_are_not_overwritten() {
 
     // Both commands refuse with exit code 64 (usage error) and leave the file unchanged.
     for (arguments, message) in [
-        (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),
-        (vec!["debug", "bundle", &path], "exists: choose another name"),
+        (vec!["snapshot", "save", &path], "already exists; choose another file name, or pass --force"),
+        (vec!["debug", "bundle", &path], "already exists; choose another file name for the debug bundle"),
     ] {
         saltern(&[&[server.as_str()], arguments.as_slice()].concat())
             .await
@@ -45,11 +45,11 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
     saltern(&[&https[..], &["--token-file", &empty, "key", "list"]].concat())
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("it holds no token; it holds one word of visible ASCII");
+        .assert_stderr_contains("no valid token found; it must contain only a token");
     saltern_with_env(&[("SALTERN_TOKEN", "two words")], &[&https[..], &["key", "list"]].concat())
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("SALTERN_TOKEN holds no token: one word of visible ASCII");
+        .assert_stderr_contains("invalid API token in SALTERN_TOKEN; it must be one word");
     saltern(&["--server=https://m1", "--ca-file", "/nonexistent/ca.pem", "key", "list"])
         .await
         .assert_code_and_stdout(64, "")
@@ -60,32 +60,32 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
     saltern(&["--server", &many, "key", "list"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("servers are named; name 1 to");
+        .assert_stderr_contains("addresses; specify between 1 and");
 
     // An unknown setting.
     let master = FakeMaster::start(dir.path(), "m1", |_| ok_reply(json!({"job_ttl_ms": 1})));
     saltern(&[&master.server_option(), "config", "get", "jobttl"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("there is no setting");
+        .assert_stderr_contains("unknown cluster setting");
 
     // Options that do not apply to the command, and `top` without a terminal.
     saltern(&[&master.server_option(), "key", "accept", "web-a", "--watch"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("--watch repeats what only reads");
+        .assert_stderr_contains("--watch cannot repeat this command");
     saltern(&["completion", "bash", "--watch"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("--watch repeats what only reads");
+        .assert_stderr_contains("--watch cannot repeat this command");
     saltern(&[&master.server_option(), "doctor", "--as-of"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("--as-of is for commands that show one answer");
+        .assert_stderr_contains("--as-of does not apply to this command");
     saltern(&[&master.server_option(), "top"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("saltern top needs a terminal");
+        .assert_stderr_contains("`saltern top` needs a terminal");
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn full_disk_on_stdout_exits_with_74() {
     let output = command.spawn().expect("it starts").wait_with_output().await.expect("it ends");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(74) && stderr.contains("cannot write: "),
+        output.status.code() == Some(74) && stderr.contains("cannot write output: "),
         "{:?}: {stderr}",
         output.status
     );
@@ -121,7 +121,7 @@ async fn verbose_run_reports_a_broken_event_stream() {
     saltern(&[&master.server_option(), "run", "-v", "-t", "2", "*", "test.ping"])
         .await
         .assert_stderr_contains("the stream broke off: ")
-        .assert_stderr_contains("; asking the next master");
+        .assert_stderr_contains("; trying the next master");
 }
 
 /// Runs `saltern doctor`, the cluster health check, against a fake master that reports an unhealthy
@@ -157,8 +157,8 @@ async fn doctor_reports_and_counts_problems() {
         output.code == 1 && output.out.contains("ERROR quorum of cluster: quorum NO"),
         "{output:?}"
     );
-    assert!(output.out.contains("ERROR ports of m1: not reached from here"), "{output:?}");
-    output.assert_stderr_contains("ERROR: 2 things are wrong");
+    assert!(output.out.contains("ERROR ports of m1: unreachable from this machine"), "{output:?}");
+    output.assert_stderr_contains("ERROR: doctor found 2 problems; see the lines marked ERROR");
 }
 
 /// With `--watch` and JSON output, a read-only command runs repeatedly and prints one document per

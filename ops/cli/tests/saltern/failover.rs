@@ -143,7 +143,7 @@ async fn run_continues_on_the_next_master_and_prints_each_return_once() {
             .await;
     output
         .assert_code_and_stdout(0, "web-a:\n    True\nweb-b:\n    True\n")
-        .assert_stderr_contains("asking the next master");
+        .assert_stderr_contains("trying the next master");
     let lines: Vec<String> = healthy.requests().into_iter().map(|request| request.line).collect();
 
     // The request to the second master asks for data at least as new as Raft log index 7, the
@@ -173,7 +173,7 @@ async fn run_prints_the_jid_and_known_returns_when_all_masters_are_lost() {
     assert_eq!(document["returns"]["web-a"]["return"], true);
     assert_eq!(
         document["missing"][0],
-        json!({"minion": "web-b", "reason": "not known: no master answered"})
+        json!({"minion": "web-b", "reason": "result unknown: no master answered"})
     );
     output.assert_stderr_contains(&format!("saltern job show {JID}"));
 }
@@ -225,7 +225,7 @@ async fn events_are_shown_once_across_masters() {
             0,
             &format!("salt/job/1/new\t{data}\nsalt/job/1/ret/web-a\t{data}\n"),
         )
-        .assert_stderr_contains("going on at the next master");
+        .assert_stderr_contains("resuming on the next master");
 }
 
 #[tokio::test]

@@ -508,18 +508,18 @@ async fn salt_commands_explain_invalid_arguments() {
     // Each case gives the command line, the exit code (64 is a usage error, 2 means no match) and a
     // part of the message.
     for (line, code, message) in [
-        ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
+        ("salt -N group * test.ping", 64, "does not support -N in Saltern: target minions"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
-        ("salt * test.ping --batch-wait=-1 -b 1", 64, "--batch-wait -1 is not a time"),
+        ("salt * test.ping --batch-wait=-1 -b 1", 64, "invalid --batch-wait -1"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),
-        ("salt-run no.such", 64, "'no.such' is not available; salt-run --help lists what is"),
-        ("salt-run jobs.lookup_jid", 64, "jobs.lookup_jid needs jid"),
+        ("salt-run no.such", 64, "'no.such' is not available; run `salt-run --help`"),
+        ("salt-run jobs.lookup_jid", 64, "jobs.lookup_jid is missing the argument jid"),
         ("salt-run jobs.lookup_jid 12", 64, "20 digits"),
-        ("salt-run jobs.list_jobs count=many", 64, "count=many is not a number"),
-        ("salt-run jobs.list_jobs 1 2", 64, "does not take 1, 2"),
-        ("salt-run manage.status tgt=* tgt_type=grain", 64, "takes tgt as a glob, not as grain"),
-        ("salt-run mine.get *", 64, "mine.get needs fun"),
+        ("salt-run jobs.list_jobs count=many", 64, "invalid argument count=many"),
+        ("salt-run jobs.list_jobs 1 2", 64, "does not accept 1, 2"),
+        ("salt-run manage.status tgt=* tgt_type=grain", 64, "supports only tgt_type=glob, not grain"),
+        ("salt-run mine.get *", 64, "mine.get is missing the argument fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
         // Split at spaces, but keep the compound target `web* and` as one argument. U+0001 stands

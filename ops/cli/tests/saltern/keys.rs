@@ -111,7 +111,7 @@ async fn accept_and_reject_send_the_selection_and_print_the_changed_keys() {
     saltern(&[&server, "key", "accept", "web-*", "--fingerprint", "abababab"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("with --fingerprint, give the id of one minion");
+        .assert_stderr_contains("with --fingerprint, specify a single minion id");
 
     // Every valid command sent one request with its selection.
     let requests: Vec<(String, Value)> =
@@ -186,7 +186,7 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     saltern(&[&denied.server_option(), "key", "list"])
         .await
         .assert_code_and_stdout(77, "")
-        .assert_stderr_contains("uid 1000 may not ask\nOn the unix socket, ");
+        .assert_stderr_contains("uid 1000 may not ask\nWithout a token, only root");
 
     // A server that is not a master is recognized by its response.
     let not_a_master = FakeMaster::start(dir.path(), "odd", |_| {
@@ -207,7 +207,7 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     saltern(&[&stale.server_option(), "key", "list"])
         .await
         .assert_code_and_stdout(0, expect)
-        .assert_stderr_contains("WARNING: this answer is 42 s old: no quorum (asked m3)");
+        .assert_stderr_contains("WARNING: no quorum: this data from m3 is 42 s old");
 }
 
 /// Checks the requests and output of `config set` and `mine get` against a fake master.

@@ -182,7 +182,7 @@ async fn interrupted_snapshot_save_removes_the_partial_file() {
 
     let (exit_code, stderr) = wait_for_exit(child).await;
     assert!(
-        exit_code == Some(143) && stderr.contains("interrupted: nothing was kept"),
+        exit_code == Some(143) && stderr.contains("interrupted by a signal; no file was saved"),
         "{exit_code:?} {stderr}"
     );
     assert!(!part.exists() && !file.exists(), "a partial backup was left behind");

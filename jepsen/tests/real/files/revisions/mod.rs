@@ -56,8 +56,8 @@ async fn a_lagging_master_is_reported_and_not_counted(
     let revision = push(test_cluster, 0, "without the third")?;
 
     // Every command that depends on master-3's files reports the lag.
-    wait_for_cli_output(test_cluster, 0, "cluster status -o table", "lags in files").await?;
-    wait_for_cli_output(test_cluster, 0, "doctor", "mend that on master-3").await?;
+    wait_for_cli_output(test_cluster, 0, "cluster status -o table", "missing files").await?;
+    wait_for_cli_output(test_cluster, 0, "doctor", "fix this error on master-3").await?;
     wait_for_cli_output(
         test_cluster,
         0,

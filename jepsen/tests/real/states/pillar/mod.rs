@@ -172,8 +172,8 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
 
     // `pillar explain` lists every file that set a key.
     let origins = [
-        "common.sls:4 says 1024 (base, from top.sls:2)",
-        "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)",
+        "common.sls:4 sets 1024 (base, from top.sls:2)",
+        "limits.sls:2 sets 4096 (base, from db.sls:1, top.sls:3)",
     ];
     lab.check_output("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
     lab.check_output("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
@@ -182,7 +182,7 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
     let findings = lab.check_output(
         "saltern doctor --no-local; true",
         0,
-        &["renders for all 2", "top.sls:4: 'G@tier:gold' decides who gets gold"],
+        &["renders without errors for 2 minions", "top.sls:4: 'G@tier:gold' decides who gets gold"],
     )?;
     ensure!(!findings.contains("top.sls:3"), "{findings}");
     Ok(())

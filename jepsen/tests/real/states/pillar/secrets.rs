@@ -64,12 +64,12 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "printf '\\377' | saltern secret set a",
         64,
-        &["; give binary data as base64"],
+        &["so encode binary data as base64"],
     )?;
     lab.check_output(
         "saltern secret give a --label b=1 --label b=2",
         64,
-        &["a label is named twice, and no minion has two values of one"],
+        &["--label is repeated with the same name"],
     )?;
     lab.check_output(
         "! saltern secret give a",

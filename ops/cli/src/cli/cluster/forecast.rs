@@ -36,7 +36,7 @@ impl ForecastPage {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
             Some((from, to)) => (
-                format!("yes: no writes for {} to {} s", format_seconds(from), format_seconds(to)),
+                format!("yes: writes would pause for {} to {} s", format_seconds(from), format_seconds(to)),
                 TEXT,
             ),
         };
@@ -44,7 +44,7 @@ impl ForecastPage {
         format!(
             "{}: {lost}\n{}: {}\n",
             style::paint(HEAD, "lost"),
-            style::paint(HEAD, "goes on"),
+            style::paint(HEAD, "stays available"),
             style::paint(color, &verdict)
         )
     }
@@ -59,7 +59,7 @@ fn format_seconds(ms: u64) -> String {
 fn commit_latency(candidate: &LeaderCandidate) -> String {
     match candidate.commit_us {
         Some(us) => latency(us, 1),
-        None => "not known".into(),
+        None => "unknown".into(),
     }
 }
 
@@ -90,7 +90,7 @@ fn outlook_fields(outlook: &Outlook) -> Value {
         "quorum": outlook.quorum,
         "failure tolerance": outlook.failure_tolerance,
         "leader": describe_leader(outlook),
-        "commit, by leader": commits,
+        "commit latency by leader": commits,
     })
 }
 
@@ -108,11 +108,11 @@ impl Printable for ForecastPage {
         let mut rest = Map::new();
         rest.insert(
             "voters".into(),
-            format!("{}, of which {} are a majority", forecast.voters, forecast.majority).into(),
+            format!("{} (a majority is {})", forecast.voters, forecast.majority).into(),
         );
-        rest.insert("minions that move".into(), forecast.minions_moved.into());
+        rest.insert("minions that would move".into(), forecast.minions_moved.into());
         if !forecast.unreachable.is_empty() {
-            rest.insert("silent already".into(), forecast.unreachable.join(", ").into());
+            rest.insert("already unreachable".into(), forecast.unreachable.join(", ").into());
         }
         if !forecast.notes.is_empty() {
             rest.insert("notes".into(), forecast.notes.clone().into());
@@ -125,7 +125,7 @@ impl Printable for ForecastPage {
     /// loss, it has one row for each master that may become leader.
     fn table(&self) -> Table {
         let mut table =
-            Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "MAY LEAD", "REGION", "COMMIT"]);
+            Table::new(&["", "QUORUM", "TOLERANCE", "LEADER", "CANDIDATE", "REGION", "COMMIT"]);
         table.add_preamble(style::strip_colors(&self.headline()).lines());
 
         for (when, outlook) in [("before", &self.0.before), ("after", &self.0.after)] {
@@ -203,18 +203,18 @@ mod tests {
     fn verdict_is_printed_before_the_details() {
         let nested = style::strip_colors(&text(&sample_forecast(), Format::Nested));
         assert!(
-            nested.starts_with("lost: m1\ngoes on: yes: no writes for 4.9 to 5.9 s\nbefore:\n"),
+            nested.starts_with("lost: m1\nstays available: yes: writes would pause for 4.9 to 5.9 s\nbefore:\n"),
             "{nested}"
         );
         assert!(nested.contains("one of m2, m3") && nested.contains("80.4 ms"), "{nested}");
 
         let expect = "\
 lost: m1
-goes on: yes: no writes for 4.9 to 5.9 s
-        QUORUM  TOLERANCE  LEADER         MAY LEAD  REGION  COMMIT
-before  yes     1          m1             m1        eu      80.4 ms
-after   yes     0          one of m2, m3  m2        us      220.0 ms
-after   yes     0          one of m2, m3  m3        ap      220.0 ms
+stays available: yes: writes would pause for 4.9 to 5.9 s
+        QUORUM  TOLERANCE  LEADER         CANDIDATE  REGION  COMMIT
+before  yes     1          m1             m1         eu      80.4 ms
+after   yes     0          one of m2, m3  m2         us      220.0 ms
+after   yes     0          one of m2, m3  m3         ap      220.0 ms
 ";
         assert_eq!(text(&sample_forecast(), Format::Table), expect);
     }
@@ -226,7 +226,7 @@ after   yes     0          one of m2, m3  m3        ap      220.0 ms
             Outlook { quorum: false, failure_tolerance: 0, leader: None, candidates: vec![] };
         forecast.0.write_gap_ms = None;
         let nested = style::strip_colors(&text(&forecast, Format::Nested));
-        assert!(nested.contains("goes on: NO: writes would stop"), "{nested}");
+        assert!(nested.contains("stays available: NO: writes would stop"), "{nested}");
         assert!(text(&forecast, Format::Table).contains("none"));
     }
 }

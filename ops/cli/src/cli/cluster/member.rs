@@ -34,13 +34,13 @@ const ATTEMPTS_MAX: u32 = 4;
 /// Arguments that name a master and control how its membership change is made.
 #[derive(Debug, Clone, clap::Args)]
 pub struct MemberArguments {
-    /// The master's name, or its number
+    /// The name or number of the master
     #[arg(value_name = "MASTER")]
     pub(super) master: String,
     /// Do not ask for confirmation
     #[arg(short = 'y', long)]
     pub(super) yes: bool,
-    /// Only show what would be done
+    /// Show what would be done, without changing anything
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not wait for the change to complete
@@ -72,8 +72,9 @@ pub(super) async fn remove(
     // The number 0 means that no master has this name.
     if master.0 == 0 {
         let remedy =
-            "ask `saltern audit --via NUMBER --since SPAN` for what came in by one that is gone";
-        return Err(CliError::Usage(format!("there is no master {}: {remedy}", arguments.master)));
+            "if it has already been removed, list the changes made through it with `saltern audit \
+             --via NUMBER --since DURATION`";
+        return Err(CliError::Usage(format!("master {} not found; {remedy}", arguments.master)));
     }
 
     let (change, code) = plan_and_apply(MemberChange::Remove, arguments, session).await?;
@@ -81,7 +82,7 @@ pub(super) async fn remove(
 
     // List the changes that were submitted through the removed master.
     session.screen.note(&format!(
-        "What came in by {} (master {master}), newest first, without jobs:",
+        "Changes made through {} (master {master}), newest first, excluding jobs:",
         arguments.master
     ))?;
     crate::cli::audit::show_via(master, since, session).await?;
@@ -131,7 +132,7 @@ async fn plan_and_apply(
     }
     if plan.refused.is_none() && !arguments.yes {
         session.screen.note(format_plan(plan).trim_end())?;
-        session.confirm(&format!("{change} {}:", plan.name))?;
+        session.confirm(&format!("This will {change} master {}.", plan.name))?;
     }
 
     // A refused plan is submitted too, so that the command fails with the master's own error
@@ -147,8 +148,8 @@ async fn plan_and_apply(
         if response.waits_for != last_reported {
             last_reported.clone_from(&response.waits_for);
             session.screen.note(&format!(
-                "under way: {}",
-                last_reported.as_deref().unwrap_or("the group has to follow")
+                "in progress: {}",
+                last_reported.as_deref().unwrap_or("waiting for the Raft membership to be updated")
             ))?;
         }
 
@@ -196,7 +197,8 @@ async fn submit_change(
         }
     }
 
-    Err(CliError::Usage("the masters keep changing: try again".into()))
+    Err(CliError::Usage("cannot apply the change because the master list keeps changing; check \
+                         `saltern cluster status` and try again".into()))
 }
 
 /// Sends a membership request, which may be a dry run, to a master.
@@ -260,12 +262,12 @@ impl Change {
 
         match (&answer.waits_for, answer.complete, answer.plan.steps.is_empty()) {
             // Complete, and the plan had no steps.
-            (_, true, true) => "nothing to do: it is so already".into(),
+            (_, true, true) => "nothing to do: the master is already in the requested state".into(),
             // Complete, after the plan's steps were carried out.
             (_, true, false) => "done".into(),
             // Not complete, and the answer names the step in progress.
-            (Some(what), false, _) => format!("under way: {what}"),
-            (None, false, _) => "under way".into(),
+            (Some(what), false, _) => format!("in progress: {what}"),
+            (None, false, _) => "in progress".into(),
         }
     }
 }
@@ -328,7 +330,7 @@ demote m1:
   2. m1 votes no more
   voters 3 (m1, m2, m3) → 2 (m2, m3); failure tolerance 1 → 0
   note: the cluster bears the loss of 0 more voters instead of 1
-under way: m1 still leads
+in progress: m1 still leads
 ";
         assert_eq!(strip_colors(&text(&Change { answer, dry_run: false }, Format::Nested)), expect);
     }

@@ -17,28 +17,33 @@ use std::time::Duration;
 /// The subcommands of `saltern cluster`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// Show quorum, failure tolerance and every master
+    /// Show the quorum, the failure tolerance and the status of every master
+    ///
+    /// The failure tolerance is the number of voters that can still fail before the cluster stops
+    /// accepting writes.
     #[command(after_help = "Example:\n  saltern cluster status -o table")]
     Status,
-    /// Predict the effect of losing some masters: quorum, leader, pause in writes and commit
-    /// latency
-    #[command(after_help = "Exit code 1 if writes would stop.\n\n\
-                            Example:\n  saltern cluster forecast --lose region:eu -o table")]
+    /// Predict what would happen if some masters failed
+    ///
+    /// Shows whether the cluster would keep its quorum, which masters could become the leader, how
+    /// long writes would pause, and the commit latency afterwards. Nothing is changed.
+    #[command(after_help = "Example:\n  saltern cluster forecast --lose region:eu -o table\n\n\
+                            Exits with 1 if writes would stop.")]
     Forecast {
-        /// The masters to lose: region:NAME, zone:NAME or a master's name; repeat the option or use
-        /// commas
-        #[arg(long, value_name = "WHAT", value_delimiter = ',', required = true)]
+        /// The masters that are assumed to fail: region:NAME, zone:NAME or the name of a master.
+        /// Repeat the option, or separate values with commas
+        #[arg(long, value_name = "MASTERS", value_delimiter = ',', required = true)]
         lose: Vec<String>,
     },
-    /// Print a token with which a new master may join
+    /// Create a token that lets a new master join the cluster
     #[command(
         name = "join-token",
         after_help = "Example:\n  ssh m1 saltern cluster join-token --ttl 10m | \
                       saltern-master join"
     )]
     JoinToken {
-        /// The token's lifetime, at most 7d
-        #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = parse_duration)]
+        /// How long the token is valid, at most 7d
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
         /// The number of masters that may join with the token
         #[arg(
@@ -50,27 +55,39 @@ pub enum ClusterCommand {
         uses: u32,
     },
     /// Promote a learner to a voter
+    ///
+    /// A voter takes part in leader elections and counts towards the quorum. A learner has a copy
+    /// of the cluster state, but does not vote.
     #[command(after_help = "Example:\n  saltern cluster promote m4")]
     Promote(MemberArguments),
-    /// Demote a voter to a learner, which still publishes jobs and serves reads
+    /// Demote a voter to a learner
+    ///
+    /// A learner still publishes jobs and serves reads, but does not vote or count towards the
+    /// quorum.
     #[command(after_help = "Example:\n  saltern cluster demote m3")]
     Demote(MemberArguments),
-    /// Remove a master permanently; the remaining masters get a new state secret
-    #[command(after_help = "Examples:\n  saltern cluster drain m3 && \
-                      saltern cluster remove m3\n  saltern cluster remove m3 --since 7d   # it was \
-                      broken into: show what came in by it")]
+    /// Remove a master from the cluster permanently
+    ///
+    /// The remaining masters get a new cluster encryption key. Changes that were made through the
+    /// removed master are not undone.
+    #[command(after_help = "Examples:\n  saltern cluster drain m3 && saltern cluster remove m3\n  \
+                            saltern cluster remove m3 --since 7d   # m3 was compromised: list the \
+                            changes made through it")]
     Remove {
         /// The master to remove, and the options for the change
         #[command(flatten)]
         member: MemberArguments,
-        /// Also list the masters, tokens, key decisions and settings that were submitted through
-        /// this master within this span before now
-        #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
+        /// Also list the changes to masters, tokens, keys and settings that were made through this
+        /// master in this period, for example 7d
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         since: Option<Duration>,
     },
-    /// Move a master's minions and its leadership to others; it stays a member
-    #[command(after_help = "Example:\n  saltern cluster drain m2   # then stop it, upgrade it, \
-                            start it, undrain it")]
+    /// Move a master's minions and leadership to other masters, for maintenance
+    ///
+    /// The master remains a member of the cluster. Run `saltern cluster undrain` to put it back
+    /// into service.
+    #[command(after_help = "Example:\n  saltern cluster drain m2   # then upgrade m2 and undrain \
+                            it")]
     Drain(MemberArguments),
     /// Let a drained master accept minions again
     #[command(after_help = "Example:\n  saltern cluster undrain m2 --yes")]
@@ -88,13 +105,16 @@ pub enum ClusterCommand {
         #[arg(short = 'y', long)]
         yes: bool,
     },
-    /// Give every master a new state secret, without downtime
+    /// Replace the cluster encryption key on every master, without downtime
+    ///
+    /// Unused join tokens become invalid, and users of the web UI have to sign in again.
     #[command(
         name = "rotate-secrets",
-        after_help = "Example:\n  saltern cluster rotate-secrets --show"
+        after_help = "Examples:\n  saltern cluster rotate-secrets\n  saltern cluster \
+                      rotate-secrets --show"
     )]
     RotateSecrets {
-        /// Only show which secret is current and which masters hold it
+        /// Show which key is current and which masters have it, without replacing it
         #[arg(long)]
         show: bool,
         /// Do not ask for confirmation

@@ -21,9 +21,8 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
     }
 
     if !yes {
-        let question = "Every master gets a new state secret. \
-                        Join tokens that were not used yet end, and every user signed in to the \
-                        page signs in again.";
+        let question = "This replaces the cluster encryption key on every master. Unused join \
+                        tokens become invalid, and users of the web UI have to sign in again.";
         session.confirm(question)?;
     }
 
@@ -44,26 +43,26 @@ impl Printable for RotationOutput {
 
     fn nested(&self) -> String {
         let SecretsView { epoch, wanted, holders, missing, wrong_dealers } = &self.0;
-        let mut out = format!("state secret {epoch} is in force\n");
+        let mut out = format!("cluster encryption key {epoch} is in use\n");
         if wanted > epoch {
             out += &format!(
-                "state secret {wanted} is pending: the leader distributes it, \
-                 look again in a moment\n"
+                "cluster encryption key {wanted} is still being distributed; check again with \
+                 `saltern cluster rotate-secrets --show`\n"
             );
         }
 
         out += &format!("held by: {}\n", holders.join(", "));
         if !missing.is_empty() {
             out += &format!(
-                "not known to be held by: {} (each asks for it once it is reached)\n",
+                "not confirmed by: {} (a master fetches the key when it reconnects)\n",
                 missing.join(", ")
             );
         }
 
         for WrongDealer { dealer, witness } in wrong_dealers {
             out += &format!(
-                "{dealer} dealt a wrong part of the CA's key, as {witness} reports: \
-                 see `saltern doctor`\n"
+                "{witness} reports that {dealer} sent it an invalid share of the CA key; run \
+                 `saltern doctor` for advice\n"
             );
         }
 
@@ -71,7 +70,7 @@ impl Printable for RotationOutput {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["MASTER", "HOLDS", "IN FORCE", "WANTED"]);
+        let mut table = Table::new(&["MASTER", "HOLDS", "IN USE", "WANTED"]);
         let rows = self
             .0
             .holders

@@ -8,7 +8,7 @@ use crate::output::{Printable, nested};
 use saltern_wire::Value;
 use saltern_wire::api::{BackupStatus, ClusterStatus, MemberStatus, TimingStatus};
 use saltern_wire::master::MasterState;
-use saltern_wire::time::latency;
+use saltern_wire::time::{human_millis, latency};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -89,7 +89,7 @@ impl Printable for Status {
 
         let coverage = status.coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
         let facts = json!({
-            "leader": status.leader.as_deref().unwrap_or("none known"),
+            "leader": status.leader.as_deref().unwrap_or("unknown"),
             "term": status.term,
             "cluster": status.cluster,
             "CA fingerprint": status.ca_fingerprint,
@@ -98,7 +98,7 @@ impl Printable for Status {
                 status.minions_connected, status.minions_accepted
             ),
             "open jobs": status.jobs_open,
-            "profile": status.timing.as_ref().map_or_else(|| "not known".into(), describe_profile),
+            "profile": status.timing.as_ref().map_or_else(|| "unknown".into(), describe_profile),
             "preferred region": preferred_region(status),
             "feature level": status.level,
             "master list": format!(
@@ -163,14 +163,14 @@ impl Printable for Status {
 /// it supports. The result is empty if the software version is unknown.
 fn version(member: &MemberStatus) -> String {
     let level =
-        member.level.map(|level| format!(" (knows feature level {level})")).unwrap_or_default();
+        member.level.map(|level| format!(" (supports feature level {level})")).unwrap_or_default();
     member.version.as_ref().map(|version| format!("{version}{level}")).unwrap_or_default()
 }
 
 /// Returns the fields that describe the scheduled backups of the master that responded.
 fn backup_fields(backup: &BackupStatus) -> Value {
     let age =
-        backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
+        backup.age_seconds.map_or_else(|| "no backup yet".to_owned(), |age| human_millis(age.saturating_mul(1_000)));
     let last_attempt = match &backup.failure {
         Some(cause) => format!("FAILED: {cause}"),
         None => "done".to_owned(),
@@ -213,7 +213,7 @@ fn describe_role(member: &MemberStatus) -> String {
         role += ", draining";
     }
     if member.files.as_ref().is_some_and(|files| files.missing > 0) {
-        role += ", lags in files";
+        role += ", missing files";
     }
     role
 }
@@ -235,7 +235,7 @@ fn catch_up_progress(member: &MemberStatus) -> Option<(u64, String)> {
     let total = last.saturating_add(lag);
     Some((
         last.saturating_mul(100) / total.max(1),
-        format!("{last} of {total} entries, lacks {lag}"),
+        format!("{last} of {total} log entries, {lag} behind"),
     ))
 }
 
@@ -243,13 +243,13 @@ fn catch_up_progress(member: &MemberStatus) -> Option<(u64, String)> {
 /// master that is quarantined and must rejoin the cluster, returns the cause and the remedy instead
 /// of its statistics.
 fn member_fields(member: &MemberStatus) -> Value {
-    let or_unknown = |text: String| if text.is_empty() { "not known".to_owned() } else { text };
+    let or_unknown = |text: String| if text.is_empty() { "unknown".to_owned() } else { text };
     if let Some(cause) = &member.quarantined {
         return json!({
             "role": member.role,
             "reachable": member.reachable,
             "cause": cause,
-            "remedy": "run `saltern-master rejoin` on that machine, then start it",
+            "remedy": "run `saltern-master rejoin` on that machine, then start the master",
             "region": member.region,
             "zone": member.zone,
             "api": member.endpoints.api,
@@ -374,7 +374,7 @@ mod tests {
             Some(BackupStatus { failure: Some("the disk is full".into()), ..backup });
         let nested = style::strip_colors(&text(&page, Format::Nested));
         assert!(
-            nested.contains("there is none yet") && nested.contains("FAILED: the disk is full"),
+            nested.contains("no backup yet") && nested.contains("FAILED: the disk is full"),
             "{nested}"
         );
     }
@@ -392,7 +392,7 @@ mod tests {
         assert_eq!(describe_role(&joiner), "joining 25 %, draining");
         assert_eq!(
             catch_up_progress(&joiner),
-            Some((25, "1000 of 4000 entries, lacks 3000".into()))
+            Some((25, "1000 of 4000 log entries, 3000 behind".into()))
         );
         assert_eq!(describe_role(&member("m1", true)), "leader");
     }
@@ -402,7 +402,7 @@ mod tests {
         let nested = style::strip_colors(&text(&page(), Format::Nested));
         assert!(
             nested.starts_with(
-                "quorum: NO\nfailure tolerance: 0\nleader:\n    none known\nterm:\n    7\n"
+                "quorum: NO\nfailure tolerance: 0\nleader:\n    unknown\nterm:\n    7\n"
             ),
             "{nested}"
         );
@@ -414,9 +414,9 @@ mod tests {
             "role:",
             "reachable:",
             "last index:",
-            "0.1.0 (knows feature level 2)",
+            "0.1.0 (supports feature level 2)",
             "    m2:",
-            "not known",
+            "        unknown",
         ];
 
         let positions: Vec<usize> = order

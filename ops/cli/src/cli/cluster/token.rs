@@ -19,8 +19,8 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
 
     if session.screen.format() == Format::Nested {
         session.screen.note(&format!(
-            "On the new machine: saltern-master join, which asks for it. \
-             Good until {expires} for {uses} master{}, shown once.",
+            "Run `saltern-master join` on the new machine and enter this token. It is valid until \
+             {expires} for {uses} master{}, and is shown only once.",
             if uses == 1 { "" } else { "s" }
         ))?;
     }

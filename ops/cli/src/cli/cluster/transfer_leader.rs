@@ -20,7 +20,7 @@ pub(super) async fn run(
         let planned: TransferResponse = request_transfer(&request, session).await?;
         if planned.from != planned.to {
             let question = format!(
-                "{} leads and will hand over to {}; writes wait for a moment.",
+                "This transfers leadership from {} to {}. Writes pause briefly.",
                 planned.from, planned.to
             );
             session.confirm(&question)?;
@@ -51,9 +51,9 @@ impl Printable for TransferOutput {
     fn nested(&self) -> String {
         let TransferResponse { from, to, changed, took_ms } = &self.0;
         if *changed {
-            format!("{to} leads in the place of {from}; it took {took_ms} ms\n")
+            format!("leadership transferred from {from} to {to} in {took_ms} ms\n")
         } else {
-            format!("{to} leads already: nothing to do\n")
+            format!("{to} is already the leader; nothing to do\n")
         }
     }
 

@@ -44,15 +44,18 @@ const JOBS_LIMIT: &str = "200";
 /// The subcommands of `saltern debug`, which collect information for support.
 #[derive(Debug, clap::Subcommand)]
 pub enum DebugCommand {
-    /// Write the status, settings, metrics, members and doctor's findings into one archive, without
-    /// secrets
+    /// Collect diagnostics into a tar file for a bug report
+    ///
+    /// The file contains the cluster status, settings, metrics, master list and the findings of
+    /// `saltern doctor`. It contains no secrets and no logs.
     #[command(
         after_help = "Example:\n  saltern debug bundle /tmp/bundle.tar && tar tf /tmp/bundle.tar"
     )]
     Bundle {
-        /// The archive to create; must not exist yet [default: ./saltern-debug-TIME.tar]
+        /// The file to create, which must not exist yet [default: ./saltern-debug-TIME.tar]
         file: Option<PathBuf>,
-        /// The data directory of this machine's master, which doctor examines
+        /// The data directory of the master on this machine, whose disk is checked for free space
+        /// and write latency
         #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
         data_dir: PathBuf,
     },
@@ -74,7 +77,7 @@ pub async fn run(
     let stamp = LogicalTime::from_unix_micros(now).to_string().replace([':', '.'], "-");
     let file = file.unwrap_or_else(|| PathBuf::from(format!("saltern-debug-{stamp}.tar")));
     if file.exists() {
-        let message = format!("{} exists: choose another name", file.display());
+        let message = format!("{} already exists; choose another file name for the debug bundle", file.display());
         return Err(CliError::Usage(message));
     }
 
@@ -115,9 +118,13 @@ pub async fn run(
 
 /// The text of `logs.txt`, which explains how to collect the logs. The bundle omits the logs
 /// themselves, because they may contain the commands that the operator ran.
-const LOGS_NOTE: &str = "Logs are not part of this archive. Look through them before you add them:\n\n\
-                    journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
-                    journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
+const LOGS_NOTE: &str = "This bundle does not include logs, because they may contain commands \
+                         that you ran.\n\
+                         Collect them as follows, and review them before you share them:\n\n\
+                         journalctl -u saltern-master --since -2h -o short-iso-precise > \
+                         master.log\n\
+                         journalctl -u saltern-minion --since -2h -o short-iso-precise > \
+                         minion.log\n";
 
 /// The content of one file in a debug bundle, or the reason why it could not be collected.
 type BundlePart = Result<Value, String>;
@@ -147,7 +154,7 @@ async fn collect_from_masters(
     screen: &mut Screen,
     parts: &mut Vec<(&'static str, BundlePart)>,
 ) -> Result<(), CliError> {
-    screen.progress("asking the masters …")?;
+    screen.progress("collecting diagnostics from the masters …")?;
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
     let response_metadata = json!({
         "revision": status.revision,

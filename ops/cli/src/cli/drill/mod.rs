@@ -25,30 +25,34 @@ pub(super) const EXIT_GUARDRAIL: u8 = 2;
 /// The subcommands of `saltern drill`.
 #[derive(Debug, clap::Subcommand)]
 pub enum DrillCommand {
-    /// List the built-in scenarios
+    /// List the built-in failure scenarios
     #[command(after_help = "Example:\n  saltern drill list")]
     List,
-    /// Show what a scenario would do to this cluster, whether it is allowed, and the forecast.
-    /// Changes nothing
+    /// Show what a scenario would do to this cluster, without running it
+    ///
+    /// Shows the steps, their predicted effect, and whether the safety checks allow the drill.
     #[command(after_help = "Example:\n  saltern drill plan leader-crash")]
     Plan(run::RunArguments),
-    /// Run a scenario: measure the steady state, inject the faults, undo them, wait for recovery,
-    /// and give a verdict
+    /// Run a failure scenario and report whether the cluster met its objectives
+    ///
+    /// The drill measures normal operation, injects the faults, undoes them and waits for the
+    /// cluster to recover.
     #[command(after_help = "Example:\n  saltern config set drills_allowed true\n  saltern drill \
                             run leader-crash\n\n\
-                            Ctrl-C breaks it off: everything is undone first. \
-                            Should this program die, the masters undo it by themselves.\n\n\
-                            Exit codes:\n  0   every objective was met\n  1   one was missed, \
-                            or it could not be found out\n  2   broken off by a guardrail")]
+                            Ctrl-C aborts the drill and undoes all faults. If this program dies, \
+                            the masters undo them.\n\n\
+                            Exit codes:\n  0   every objective was met\n  1   an objective was \
+                            missed or could not be measured\n  2   a safety check refused or \
+                            aborted the drill")]
     Run(run::RunArguments),
-    /// Show the results of earlier runs
+    /// Show the results of earlier drills
     #[command(
-        after_help = "Example:\n  saltern drill report\n  saltern drill report latest -o json"
+        after_help = "Examples:\n  saltern drill report\n  saltern drill report latest -o json"
     )]
     Report {
-        /// A run's id or a prefix of it, or `latest` [default: list all runs]
+        /// The id of a run, a prefix of the id, or `latest` [default: list all runs]
         run: Option<String>,
-        /// The directory in which reports are stored
+        /// The directory in which reports are stored [default: ~/.local/state/saltern/drills]
         #[arg(long, value_name = "DIR", env = "SALTERN_DRILL_REPORTS")]
         reports: Option<PathBuf>,
     },
@@ -101,7 +105,7 @@ fn load_scenario(name_or_path: &str) -> Result<Scenario, CliError> {
     if !name_or_path.contains(['/', '.']) {
         let known: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
         let message = format!(
-            "there is no scenario {name_or_path:?}; there are {}, and files by their path",
+            "unknown drill scenario {name_or_path:?}; use one of {}, or the path of a YAML file",
             known.join(", ")
         );
         return Err(CliError::Usage(message));
@@ -111,7 +115,7 @@ fn load_scenario(name_or_path: &str) -> Result<Scenario, CliError> {
     let length = std::fs::metadata(&path).map_err(|error| input_error(error.to_string()))?.len();
     if length > FILE_BYTES_MAX {
         return Err(input_error(format!(
-            "it has {length} bytes, a scenario has at most {FILE_BYTES_MAX}"
+            "the scenario file's size of {length} bytes exceeds the limit of {FILE_BYTES_MAX}"
         )));
     }
 
@@ -133,7 +137,8 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
 
     given.or_else(|| from_home().map(|state| state.join("saltern/drills"))).ok_or_else(|| {
         CliError::Usage(
-            "there is no HOME to keep reports in: name a directory with --reports DIR".into(),
+            "cannot choose a directory for drill reports because HOME is not set; pass --reports \
+             DIR".into(),
         )
     })
 }
@@ -152,7 +157,7 @@ fn show_reports(
     let mut runs = report::read_all(&dir);
     let Some(selector) = selector else {
         if runs.is_empty() {
-            screen.note(&format!("no run is kept in {}", dir.display()))?;
+            screen.note(&format!("No drill reports found in {}.", dir.display()))?;
         }
         screen.show(&pages::DrillRunList(runs))?;
         return Ok(0);
@@ -165,7 +170,7 @@ fn show_reports(
 
     let Some(index) = index else {
         screen.error(&format!(
-            "no run {selector:?} is kept in {}: see `saltern drill report`",
+            "drill run {selector:?} not found in {}; list the runs with `saltern drill report`",
             dir.display()
         ))?;
         return Ok(1);
@@ -174,7 +179,7 @@ fn show_reports(
     let (path, report): (PathBuf, Report) = runs.swap_remove(index);
     let code = report.findings.verdict.exit_code();
     screen.show(&pages::DrillReportOutput(report))?;
-    screen.note(&format!("The page: {}", path.join("report.html").display()))?;
+    screen.note(&format!("HTML report: {}", path.join("report.html").display()))?;
     Ok(code)
 }
 

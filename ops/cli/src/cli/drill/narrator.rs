@@ -3,6 +3,7 @@
 //! The drill never depends on this output. A closed terminal or pipe must not interrupt the undoing
 //! of faults, so write errors are ignored.
 
+use crate::output::plural;
 use saltern_drill::note::{Note, Phase};
 use saltern_drill::runner::DrillObserver;
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,11 +180,11 @@ impl LiveStatus {
         let attached =
             self.masters_by_minion.values().filter(|masters| !masters.is_empty()).count();
         let _ =
-            write!(line, " · {attached} of {} minions with a master", self.masters_by_minion.len());
+            write!(line, " · {attached} of {} connected", plural(self.masters_by_minion.len(), "minion"));
         if !self.silent.is_empty() {
             let _ = write!(
                 line,
-                " · silent: {}",
+                " · not responding: {}",
                 self.silent.iter().cloned().collect::<Vec<_>>().join(", ")
             );
         }
@@ -248,7 +249,7 @@ mod tests {
         assert_eq!(
             status.status_line(2_600),
             "injection: 1 writes/s, 1 failed, NO WRITE for 1.5 s · no leader seen · 1 of 2 minions \
-             with a master · silent: m2"
+             connected · not responding: m2"
         );
     }
 }

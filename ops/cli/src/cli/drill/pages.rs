@@ -2,7 +2,7 @@
 
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Printable, document};
+use crate::output::{plural, Printable, document};
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
 use saltern_drill::report::Report;
@@ -67,7 +67,7 @@ impl Planned {
         let scenario = &self.scenario;
         let head = |text: &str| style::paint(HEAD, text);
         let mut out = format!(
-            "{} ({}) on the cluster {}\n",
+            "{} ({}) on cluster {}\n",
             head(&scenario.title),
             scenario.id,
             self.cluster
@@ -90,13 +90,13 @@ impl Planned {
 
         let offline: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
         if offline.is_empty() {
-            add_line("takes away", "no master".into());
+            add_line("takes offline", "no masters".into());
         } else {
             let (left, majority) = plan.voters_left;
             add_line(
-                "takes away",
+                "takes offline",
                 format!(
-                    "{} at one time; {left} voters are left, {majority} are a majority",
+                    "{} at the same time; voters left: {left}, needed for a quorum: {majority}",
                     offline.join(", ")
                 ),
             );
@@ -108,16 +108,15 @@ impl Planned {
             None => {}
             Some((None, moved)) => add_line(
                 "forecast",
-                format!("writes stop until they are back; {moved} minions move"),
+                format!("writes stop until the masters are back; {} will move", plural(moved, "minion")),
             ),
             Some((Some((from, to)), moved)) => {
                 add_line(
                     "forecast",
                     format!(
-                        "no writes for {} to {}; {moved} minions move",
+                        "writes pause for {} to {}; {} will move",
                         human_millis(from),
-                        human_millis(to)
-                    ),
+                        human_millis(to), plural(moved, "minion")),
                 );
             }
         }
@@ -144,7 +143,7 @@ impl Planned {
         match self.canaries.as_slice() {
             [] => add_line(
                 "canaries",
-                style::paint(WARN, "none: no minion is connected, so no job is watched"),
+                style::paint(WARN, "none: no minion is connected, so the drill runs no test jobs"),
             ),
             canaries => add_line("canaries", canaries.join(", ")),
         }
@@ -211,7 +210,7 @@ impl Printable for DrillReportOutput {
             let _ = writeln!(out, "  {:<26}{text}", format!("{label}:"));
         };
         if let Some(reason) = &report.aborted {
-            add_line("broken off", reason);
+            add_line("aborted", reason);
         }
 
         // Show each objective with its measured value.
@@ -232,10 +231,10 @@ impl Printable for DrillReportOutput {
         let milestone =
             |label: &str, ms: Option<u64>| ms.map(|ms| format!("{label} {}", human_millis(ms)));
         let milestones = [
-            milestone("noticed after", recovery.detect_ms),
-            milestone("elected after", recovery.elect_ms),
+            milestone("detected after", recovery.detect_ms),
+            milestone("leader elected after", recovery.elect_ms),
             milestone("first write after", recovery.first_write_ms),
-            milestone("all minions back after", recovery.minions_back_ms),
+            milestone("all minions reconnected after", recovery.minions_back_ms),
         ];
 
         let milestones: Vec<String> = milestones.into_iter().flatten().collect();
@@ -247,14 +246,14 @@ impl Printable for DrillReportOutput {
         for [label, predicted, measured, deviation] in report.forecast_rows() {
             add_line(
                 &format!("forecast, {label}"),
-                &format!("{predicted}; it was {measured}: {deviation}"),
+                &format!("{predicted}; measured {measured}: {deviation}"),
             );
         }
 
         if let Some(previous) = &report.previous {
             let gap = human_millis(previous.write_gap_ms);
             add_line(
-                "last time",
+                "previous run",
                 &format!("{}, write gap {gap} ({})", previous.verdict, previous.started),
             );
         }
@@ -264,13 +263,8 @@ impl Printable for DrillReportOutput {
         add_line(
             "checked",
             &format!(
-                "{} writes against {} confirmed reads, {} jobs with {} of {} returns ({} never \
-                 ran)",
-                counts.writes,
-                counts.reads,
-                counts.jobs,
-                counts.returned,
-                counts.returns_due,
+                "{} against {}, {} with {} of {} ({} never ran)",
+                plural(counts.writes, "write"), plural(counts.reads, "confirmed read"), plural(counts.jobs, "job"), counts.returned, plural(counts.returns_due, "return"),
                 counts.not_run
             ),
         );
@@ -281,7 +275,7 @@ impl Printable for DrillReportOutput {
         }
 
         for text in &findings.unknown {
-            add_line("not found out", &style::sanitize(text));
+            add_line("not determined", &style::sanitize(text));
         }
 
         for text in &report.follow_ups {

@@ -37,24 +37,24 @@ const CONFIRM_DIGITS_MIN: usize = 8;
 pub struct RunArguments {
     /// A built-in scenario's name, or the path of a YAML file
     pub scenario: String,
-    /// The cluster's id (at least 8 digits), as a guard against drilling the wrong cluster;
-    /// prompted for on a terminal
+    /// The id of the cluster, or at least its first 8 digits, to confirm that this is the right
+    /// cluster. On a terminal, you are prompted for it
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: Option<String>,
-    /// Only show what would be done
+    /// Show what would be done, without injecting any faults
     #[arg(long)]
     pub dry_run: bool,
     /// The minions that run test jobs during the drill [default: a random choice of connected
     /// minions]
     #[arg(long, value_name = "MINION,…", value_delimiter = ',')]
     pub canaries: Vec<String>,
-    /// The minion to give up, in a scenario that revokes a key
+    /// The minion whose key is revoked, in a scenario that revokes a key
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
-    /// The seed for the random choice of canaries
+    /// The seed for choosing the minions that run test jobs, to make the choice repeatable
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// The directory in which reports are stored
+    /// The directory in which reports are stored [default: ~/.local/state/saltern/drills]
     #[arg(long, value_name = "DIR", env = "SALTERN_DRILL_REPORTS")]
     pub reports: Option<PathBuf>,
 }
@@ -109,7 +109,8 @@ pub(super) async fn run(
 
     screen.note(page.text().trim_end())?;
     if !prepared.plan.refused.is_empty() {
-        screen.error("the drill is not begun: see above")?;
+        screen.error("the drill was not started because a safety check failed; see the NOT \
+                      ALLOWED lines above")?;
         return Ok(EXIT_GUARDRAIL);
     }
 
@@ -144,7 +145,7 @@ async fn prepare(
             facts.drills_allowed |= view.allowed;
             digest = view.digest;
             if let Some(lease) = view.lease {
-                facts.running_drill = Some(format!("{} ({}), at {name}", lease.drill, lease.title));
+                facts.running_drill = Some(format!("{} ({}), on {name}", lease.drill, lease.title));
             }
             facts.api_reachable.insert(name);
         }
@@ -165,7 +166,8 @@ async fn prepare(
         .filter(|name| minions.minions.iter().any(|minion| minion.id.as_str() == name));
     if let (Some(name), None) = (&arguments.sacrifice, &facts.revocable_minion) {
         return Err(CliError::Usage(format!(
-            "--sacrifice {name}: no minion of this name is accepted"
+            "invalid --sacrifice: {name} is not an accepted minion; choose one from `saltern \
+             minion list`"
         )));
     }
 
@@ -222,7 +224,8 @@ fn choose_canaries(
 ) -> Result<Vec<String>, CliError> {
     if let Some(absent) = arguments.canaries.iter().find(|name| !connected.contains(name)) {
         return Err(CliError::Usage(format!(
-            "--canaries {absent}: no minion of this name is connected"
+            "invalid --canaries: minion {absent} is not connected; choose from `saltern minion \
+             list --state connected`"
         )));
     }
     if !arguments.canaries.is_empty() {
@@ -263,8 +266,8 @@ fn confirm_cluster_id(
         Some(given) => given,
         None if std::io::stdin().is_terminal() => {
             screen.prompt(&format!(
-                "This strikes the cluster {cluster}. \
-                 Type its id ({CONFIRM_DIGITS_MIN} digits or more) to go on: "
+                "This injects real faults into cluster {cluster}. To continue, type its id (at \
+                 least {CONFIRM_DIGITS_MIN} digits): "
             ))?;
             let mut line = String::new();
             std::io::stdin().lock().read_line(&mut line)?;
@@ -272,7 +275,8 @@ fn confirm_cluster_id(
             typed.trim()
         }
         None => {
-            let message = format!("cannot ask, stdin is not a terminal: add --confirm {cluster}");
+            let message = format!("cannot ask for confirmation because stdin is not a terminal; to \
+                                 run the drill, pass --confirm {cluster}");
             return Err(CliError::Usage(message));
         }
     };
@@ -281,7 +285,9 @@ fn confirm_cluster_id(
         return Ok(());
     }
 
-    Err(CliError::Usage(format!("this is the cluster {cluster}, not {given:?}: nothing was done")))
+    Err(CliError::Usage(format!("the drill was not started because {given:?} does not match the \
+                                 cluster id {cluster}; check that this is the right cluster, and \
+                                 enter at least {CONFIRM_DIGITS_MIN} digits of its id")))
 }
 
 /// Runs a prepared drill (a fault injection test), judges its outcome, and stores and prints the
@@ -325,7 +331,7 @@ async fn run_drill(
 
     // Collect the results of the test jobs. Stderr may be closed, which must not prevent the
     // report.
-    let _ = screen.note("reading what became of every job …");
+    let _ = screen.note("collecting the results of the test jobs …");
     runner.tally(&mut outcome).await;
     signal_task.abort();
     let DrillOutcome { notes, aborted } = outcome;
@@ -383,7 +389,8 @@ async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Sc
                 .await
         {
             // Stderr may be closed.
-            let _ = screen.warn(&format!("{name} does not keep the report: {error}"));
+            let _ = screen.warn(&format!("cannot store the drill report on {name}: {error}; the local copy \
+                                 is not affected"));
         }
     }
 }
@@ -406,7 +413,7 @@ fn save_and_show_report(
     screen.show(&pages::DrillReportOutput(report.clone()))?;
 
     // If stderr is closed, the exit code still gives the verdict.
-    let _ = screen.note(&format!("The report: {}", dir.join("report.html").display()));
+    let _ = screen.note(&format!("HTML report: {}", dir.join("report.html").display()));
     Ok(report.findings.verdict.exit_code())
 }
 
@@ -424,7 +431,7 @@ async fn cancel_on_signal(mut signal: TerminationSignal, interrupted: Cancellati
     loop {
         signal.await;
         interrupted.cancel();
-        print_stderr("breaking it off: everything is undone first, then the results are collected");
+        print_stderr("aborting the drill: undoing all faults, then collecting the results");
         signal = termination_signal();
     }
 }
@@ -482,8 +489,8 @@ mod tests {
             .expect_err("another one")
             .to_string();
         assert!(
-            wrong.contains("this is the cluster 4f1c2a90b7d3, not")
-                && wrong.contains("nothing was done"),
+            wrong.contains("does not match the cluster id 4f1c2a90b7d3")
+                && wrong.contains("the drill was not started"),
             "{wrong}"
         );
     }

@@ -16,14 +16,14 @@ pub struct ScheduleArguments {
     /// The schedule, as a systemd calendar expression; see `systemd-analyze calendar`
     #[arg(long, value_name = "CALENDAR")]
     pub on_calendar: String,
-    /// The cluster's id, which is passed to `drill run --confirm`
+    /// The id of the cluster, which is passed to `saltern drill run --confirm`
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: String,
-    /// The masters, as for --server [default: the socket of the master on the machine that runs the
-    /// timer]
+    /// The addresses of the masters, in the same form as --server [default: the Unix socket of the
+    /// local master]
     #[arg(long, value_name = "URL,…")]
     pub servers: Option<String>,
-    /// The minion to give up, in a scenario that revokes a key
+    /// The minion whose key is revoked, in a scenario that revokes a key
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
     /// The user that runs the drill
@@ -46,7 +46,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
     // A timer runs in another working directory, so a scenario file needs an absolute path.
     if arguments.scenario.contains('/') && !arguments.scenario.starts_with('/') {
         return Err(CliError::Usage(format!(
-            "{}: a timer runs elsewhere, name the file absolutely",
+            "the scenario path {} is relative; pass an absolute path, because the timer runs in \
+             another directory",
             arguments.scenario
         )));
     }
@@ -63,7 +64,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
         .find(|value| value.contains(['\n', '\r', '%', '$', '"', '\\']))
     {
         return Err(CliError::Usage(format!(
-            "{value:?} cannot stand in a unit: line ends, quotes and % mean something there"
+            "cannot use {value:?} in a systemd unit; remove any line breaks, double quotes, \
+             backslashes, % and $"
         )));
     }
 
@@ -78,7 +80,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             for (file, text) in &units {
                 screen.write_data(&format!("# {file}\n{text}\n"))?;
             }
-            screen.note("Write them with --write /etc/systemd/system.")?;
+            screen.note("To install these units, run the command again with --write \
+                         /etc/systemd/system.")?;
         }
         Some(dir) => {
             for (file, text) in &units {
@@ -93,7 +96,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             }
 
             screen.note(&format!(
-                "Switch it on: systemctl daemon-reload && systemctl enable --now {name}.timer"
+                "To enable the timer, run: systemctl daemon-reload && systemctl enable --now \
+                 {name}.timer"
             ))?;
         }
     }
@@ -120,7 +124,7 @@ fn service_unit(arguments: &ScheduleArguments, title: &str) -> String {
          {servers}Environment=SALTERN_DRILL_REPORTS=/var/lib/saltern-drills\n\
          StateDirectory=saltern-drills\n\
          ExecStart=\"{program}\" drill run \"{scenario}\" --confirm {confirm}{sacrifice}\n\
-         # SIGTERM breaks a drill off and undoes it; that takes its time.\n\
+         # SIGTERM aborts the drill and undoes its faults, which can take minutes.\n\
          TimeoutStartSec=1h\n\
          TimeoutStopSec=5min\n",
         user = arguments.user,
@@ -142,7 +146,7 @@ fn timer_unit(arguments: &ScheduleArguments, title: &str) -> String {
          Description=Saltern drill: {title}\n\n\
          [Timer]\n\
          OnCalendar={}\n\
-         # A drill that was missed is not made up for: no operator expects it then.\n\
+         # Do not run a missed drill later, when nobody expects it.\n\
          Persistent=false\n\n\
          [Install]\n\
          WantedBy=timers.target\n",
@@ -198,7 +202,7 @@ mod tests {
             run(&wrong, &mut screen)
                 .expect_err("refused")
                 .to_string()
-                .contains("cannot stand in a unit")
+                .contains("in a systemd unit; remove")
         );
 
         let mut relative = arguments("/nowhere".into());
@@ -207,7 +211,7 @@ mod tests {
             run(&relative, &mut screen)
                 .expect_err("refused")
                 .to_string()
-                .contains("name the file absolutely")
+                .contains("pass an absolute path")
         );
     }
 }

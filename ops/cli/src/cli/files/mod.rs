@@ -26,33 +26,35 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The subcommands of `saltern files`, which work on file and pillar trees.
 #[derive(Debug, clap::Subcommand)]
 pub enum FilesCommand {
-    /// Upload a directory as a new revision on every master, replacing the previously pushed
-    /// directory
+    /// Upload a directory of states or pillar as a new revision
+    ///
+    /// The directory replaces the one that was last pushed to the environment, and is replicated to
+    /// every master.
     #[command(
         after_help = "Examples:\n  saltern files push ./salt\n  saltern files push ./pillar \
                             --pillar --env dev"
     )]
     Push(push::PushArguments),
-    /// Show the environments, their sources, and the masters that have them
+    /// List the environments, with their sources and the masters that have their files
     #[command(after_help = "Example:\n  saltern files environments -o table")]
     Environments,
     /// List the files of a revision
     #[command(after_help = "Example:\n  saltern files list nginx -o table")]
     List {
-        /// Only this file or directory
+        /// List only this file or directory
         path: Option<String>,
-        /// A revision, or its first digits [default: the current one]
+        /// The id of a revision, or a prefix of the id [default: the current revision]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
         which: EnvironmentOptions,
     },
-    /// Print a file's raw content
+    /// Print a file's content, without rendering it
     #[command(after_help = "Example:\n  saltern files show top.sls")]
     Show {
         /// The file's path, as written after salt://
         path: String,
-        /// A revision, or its first digits [default: the current one]
+        /// The id of a revision, or a prefix of the id [default: the current revision]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
@@ -68,20 +70,20 @@ pub enum FilesCommand {
         #[command(flatten)]
         which: EnvironmentOptions,
     },
-    /// Show the usable revisions, newest first
+    /// List the available revisions of an environment, newest first
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(EnvironmentOptions),
-    /// Make the master fetch its remotes and reread its watched directories now
+    /// Make the master fetch its Git remotes and reread its watched directories now
     #[command(after_help = "Example:\n  saltern files update")]
     Update,
-    /// Remove an environment, or one kind of its sources
+    /// Remove an environment, or only its sources of one kind
     #[command(
         after_help = "Example:\n  saltern files remove --env dev --source directory",
         mut_arg("environment", |env| env.default_value(None).required(true))
     )]
     Remove {
-        /// Remove only this kind of source; directories and remotes that a master still follows
-        /// will come back
+        /// Remove only sources of this kind. Directories and Git remotes that are still in a
+        /// master's configuration are added again
         #[arg(long, value_parser = source_kind_parser())]
         source: Option<SourceKind>,
         /// Do not ask for confirmation
@@ -95,7 +97,7 @@ pub enum FilesCommand {
 /// Options that select an environment of the file tree or the pillar tree.
 #[derive(Debug, clap::Args)]
 pub struct EnvironmentOptions {
-    /// The environment
+    /// The name of the environment
     #[arg(long = "env", alias = "saltenv", value_name = "NAME", default_value = "base")]
     environment: Environment,
     /// Use the pillar tree instead of the file tree
@@ -144,7 +146,8 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             if page.0.is_empty() && session.screen.format().is_human_readable() {
                 session
                     .screen
-                    .note("There are no files yet: `saltern files push DIR` brings some.")?;
+                    .note("There are no environments yet. Upload a state tree with `saltern files \
+                           push DIR`.")?;
             }
             session.screen.show(&page)?;
         }
@@ -182,9 +185,9 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
                 RemoveSources { tree: which.tree(), environment: which.environment, source };
             if !yes {
                 let description = source
-                    .map_or("every source".into(), |kind| format!("the source {}", kind.as_str()));
+                    .map_or("all sources".into(), |kind| format!("the {} source", kind.as_str()));
                 session.confirm(&format!(
-                    "This removes {description} of {}/{}.",
+                    "This removes {description} of environment {}/{}.",
                     request.tree, request.environment
                 ))?;
             }
@@ -296,7 +299,8 @@ async fn print_file(parameters: &str, session: &mut Session) -> Result<(), CliEr
             Ok(Some(Err(_))) | Err(_) => {
                 let failure = ApiError::new(
                     ApiErrorCode::Busy,
-                    "the file broke off before its end: try again",
+                    "the download of the file was interrupted, so the output is incomplete; try \
+                     again",
                 );
                 return Err(ClientError::Refused { failure }.into());
             }

@@ -51,7 +51,7 @@ impl Printable for Environments {
         let mut text = String::new();
         for EnvironmentView { tree, name, current, masters } in &self.0 {
             let holders = if masters.is_empty() {
-                "no master that answers".into()
+                "no reachable master".into()
             } else {
                 sanitize(&masters.join(", "))
             };
@@ -144,7 +144,8 @@ impl Printable for FileDiffOutput {
             let diff = change
                 .diff
                 .as_deref()
-                .unwrap_or("(not compared: binary, large, or one of very many)");
+                .unwrap_or("(no diff shown: the file is binary or too large, or too many files \
+                            changed)");
             for line in diff.lines() {
                 let style = match line.chars().next() {
                     Some('+') => TEXT,

@@ -27,16 +27,16 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// The arguments of `saltern files push`.
 #[derive(Debug, clap::Args)]
 pub struct PushArguments {
-    /// The directory; links that stay inside it are followed, and .git is left out
+    /// The directory to upload. Symbolic links within it are followed, and .git is skipped
     #[arg(value_name = "DIR")]
     dir: PathBuf,
     /// A description of the change, for `saltern files log` [default: the directory's path]
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// A glob of paths to leave out, such as '*.swp'; repeatable
+    /// Skip paths that match this glob, such as '*.swp'; may be repeated
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
-    /// A file or directory outside the directory that links may lead to; repeatable
+    /// Allow symbolic links to point to this file or directory outside DIR; may be repeated
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
     #[command(flatten)]
@@ -67,7 +67,8 @@ pub(super) async fn run(
     let dir = Directory { path, ignored: exclude, links, private: Vec::new() };
     let scan = dir.scan().map_err(|error| input_error(&dir, &error))?;
     if scan.is_empty() {
-        let cause = "there is nothing to push; `saltern files remove` takes files away".into();
+        let cause = "the directory has no files to push; to remove an environment's files, use \
+                     `saltern files remove`".into();
         return Err(CliError::Input { path: dir.path, cause });
     }
 
@@ -147,7 +148,7 @@ impl PreparedPush {
 
         let kib = self.hashed.bytes_of(&missing).div_ceil(1024);
         session.screen.progress(&format!(
-            "sending {kib} KiB to {}, and from there to a majority",
+            "uploading {kib} KiB to {} and replicating it to a majority of the masters",
             session.client.server()
         ))?;
 
@@ -220,8 +221,8 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
     }
 
     let cause = format!(
-        "it links to {}, which is outside the tree: name that path instead, \
-         or allow it with --link-target",
+        "the symbolic link points to {}, which is outside the tree; push that path instead, or \
+         allow it with --link-target",
         real.display()
     );
     Err(CliError::Input { path: root.into(), cause })

@@ -11,7 +11,7 @@ use saltern_wire::{MinionId, Value};
 pub(in crate::cli) fn parse_label(argument: &str) -> Result<(String, String), String> {
     let (name, value) = argument
         .split_once('=')
-        .ok_or_else(|| format!("{argument:?} is no label: write NAME=VALUE"))?;
+        .ok_or_else(|| format!("invalid label {argument:?}; use NAME=VALUE"))?;
     Ok((name.into(), value.into()))
 }
 

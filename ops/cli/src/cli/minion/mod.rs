@@ -19,18 +19,20 @@ pub enum MinionCommand {
     /// List the accepted minions, grouped by whether they are connected
     #[command(after_help = "Example:\n  saltern minion list --state disconnected -o table")]
     List {
-        /// Only minions in this state
+        /// List only minions in this state
         #[arg(long, value_enum, value_name = "STATE")]
         state: Option<PresenceState>,
     },
-    /// Show one minion with its grains
+    /// Show a minion's connection details and grains
     #[command(after_help = "Example:\n  saltern minion show web-a")]
     Show {
         /// The id of the minion
         id: MinionId,
     },
-    /// Set labels, which a minion cannot forge; targets, top files and templates read them as the
-    /// grain `labels`
+    /// Set or remove labels on a minion
+    ///
+    /// Unlike grains, labels cannot be forged by the minion. Targets, top files and templates read
+    /// them as the grain `labels`.
     #[command(
         after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run \
                             -G labels:role:web test.ping"
@@ -42,10 +44,12 @@ pub enum MinionCommand {
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
     },
-    /// Move minions to another master; each connects to the new master before it leaves the old one
+    /// Move minions to another master without disconnecting them
+    ///
+    /// Each minion connects to the new master before it leaves the old one.
     #[command(
-        after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move \
-                            web-a web-b"
+        after_help = "Examples:\n  saltern minion move 'web-*' --to m2\n  saltern minion move \
+                      web-a web-b"
     )]
     Move {
         /// The minions to move: ids or globs
@@ -61,11 +65,11 @@ pub enum MinionCommand {
 /// The connection state of a minion, as a command-line value. It mirrors the API's `Presence`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum PresenceState {
-    /// The minion has a session with a master
+    /// The minion is connected to a master
     Connected,
-    /// The minion has no session with any master
+    /// The minion is not connected to any master
     Disconnected,
-    /// The state is unknown, because a master does not respond
+    /// It is unknown whether the minion is connected, because a master is not responding
     Unknown,
 }
 
@@ -153,7 +157,7 @@ fn describe_minion(minion: &MinionView) -> String {
     let master = minion
         .master
         .as_ref()
-        .map(|master| if connected { master.clone() } else { format!("was at {master}") });
+        .map(|master| if connected { master.clone() } else { format!("last connected to {master}") });
 
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),
@@ -161,7 +165,7 @@ fn describe_minion(minion: &MinionView) -> String {
         minion
             .fanout_error
             .as_deref()
-            .map(|error| format!("no fan-out ({})", style::sanitize(error))),
+            .map(|error| format!("publish port unreachable ({})", style::sanitize(error))),
         master,
         minion.since.map(|since| format!("since {since}")),
         minion.round_trip_us.filter(|_| connected).map(round_trip),

@@ -100,8 +100,8 @@ fn select_minions<'a>(
     for (glob, pattern) in globs.iter().zip(patterns) {
         if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
             let message = format!(
-                "no accepted minion matches {pattern:?}, so none was moved: \
-                 see `saltern minion list`"
+                "no accepted minion matches {pattern:?}, so no minions were moved; check the ids \
+                 with `saltern minion list`"
             );
             let failure = ApiError::new(ApiErrorCode::NoMatch, message);
             return Err(CliError::Client(ClientError::Refused { failure }));
@@ -120,8 +120,8 @@ fn timed_out(minion: MinionId, from: &BTreeMap<MinionId, String>) -> UnmovedMini
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
     let reason = format!(
-        "it reached no other master within {seconds} s and works through {master} as before: \
-         can its host reach the other one's ports 4505 and 4506?"
+        "the minion did not connect to another master within {seconds} s and still uses {master}; \
+         check that it can reach ports 4505 and 4506 of the new master"
     );
     UnmovedMinion { minion, reason }
 }
@@ -167,7 +167,7 @@ impl MoveReport {
         response.asked
     }
 
-    /// Returns a summary such as `moved 3 of 5 minions, 1 was there already, 1 stayed`.
+    /// Returns a summary such as `moved 4 of 5 minions, 1 could not be moved`.
     fn summary(&self) -> String {
         let moved = self.moved.len();
         let there = self.unchanged.len();
@@ -175,10 +175,10 @@ impl MoveReport {
         let all = moved + there + stayed;
         let mut out = format!("moved {moved} of {all} minion{}", if all == 1 { "" } else { "s" });
         if there > 0 {
-            out += &format!(", {there} {} there already", if there == 1 { "was" } else { "were" });
+            out += &format!(", {there} {} already on that master", if there == 1 { "was" } else { "were" });
         }
         if stayed > 0 {
-            out += &format!(", {stayed} stayed");
+            out += &format!(", {stayed} could not be moved");
         }
         out
     }
@@ -213,7 +213,7 @@ impl Printable for MoveReport {
         }
 
         for minion in &self.unchanged {
-            table.row([minion.to_string(), String::new(), String::new(), "there already".into()]);
+            table.row([minion.to_string(), String::new(), String::new(), "already on that master".into()]);
         }
 
         for UnmovedMinion { minion, reason } in &self.stayed {
@@ -271,7 +271,7 @@ mod tests {
         let message = error.to_string();
         assert!(
             message.contains("\"mail-*\"")
-                && message.contains("none was moved")
+                && message.contains("no minions were moved")
                 && message.contains("minion list"),
             "{message}"
         );
@@ -297,7 +297,7 @@ mod tests {
         let output = style::strip_colors(&text(&report, Format::Nested));
         assert!(
             output.starts_with(
-                "moved 2 of 5 minions, 1 was there already, 2 stayed\n    m1 -> m2: 2\n"
+                "moved 2 of 5 minions, 1 was already on that master, 2 could not be moved\n    m1 -> m2: 2\n"
             ),
             "{output}"
         );
@@ -305,7 +305,7 @@ mod tests {
         assert!(output.contains("    d: it is not connected\n"), "{output}");
         assert!(
             output.contains(
-                "    e: it reached no other master within 10 s and works through m1 as before"
+                "    e: the minion did not connect to another master within 10 s and still uses m1"
             ),
             "{output}"
         );

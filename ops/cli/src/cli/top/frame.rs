@@ -127,7 +127,7 @@ pub fn frame(
     );
     lines.push(Line::default().add(HEAD, &heading));
     if jobs.is_empty() {
-        lines.push(Line::default().plain("no minion owes an answer"));
+        lines.push(Line::default().plain("no jobs are waiting for minions"));
     }
 
     let shown = jobs.drain(..).skip(*scrolled).take(job_rows);
@@ -140,9 +140,9 @@ pub fn frame(
     lines.push(
         Line::default()
             .add(KEY, "q")
-            .plain(" leave  ")
+            .plain(" quit  ")
             .add(KEY, "r")
-            .plain(" look now  ")
+            .plain(" refresh  ")
             .add(KEY, "↑↓")
             .plain(" scroll"),
     );
@@ -187,14 +187,14 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
     let mut lines = vec![title_line, quorum_line, counts_line];
     if let Some(stale_ms) = stale_ms {
         lines.push(
-            Line::default().add(WARN, &format!("no quorum: this is {} s old", stale_ms / 1_000)),
+            Line::default().add(WARN, &format!("no quorum: this data is {} s old", stale_ms / 1_000)),
         );
     }
 
     if let Some(fetch_error) = fetch_error {
         lines.push(
             Line::default()
-                .add(BAD, &format!("{fetch_error} (this picture is {} s old)", age.as_secs())),
+                .add(BAD, &format!("{fetch_error} (last refreshed {} s ago)", age.as_secs())),
         );
     }
 
@@ -224,7 +224,7 @@ fn master_line(member: &MemberStatus, name_width: usize, region_width: usize) ->
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
         // Not quarantined, but unreachable.
-        (None, false, _) => ("silent", BAD),
+        (None, false, _) => ("no reply", BAD),
         // A reachable master shows its role, and the leader stands out.
         (None, true, "leader") => ("leader", TEXT),
         (None, true, role) => (role, style::PLAIN),
@@ -359,12 +359,12 @@ mod tests {
             lines[5],
             "m1      leader      eu             7         0    0.30 ms    1.25 ms  0.1.0"
         );
-        assert!(lines[7].starts_with("m3      silent"), "{lines:?}");
+        assert!(lines[7].starts_with("m3      no reply"), "{lines:?}");
         assert_eq!(
             lines[10],
             "20261123000602290107     58 s       3/10  root          cmd.run                       *"
         );
-        assert_eq!(lines[13], "q leave  r look now  ↑↓ scroll");
+        assert_eq!(lines[13], "q quit  r refresh  ↑↓ scroll");
     }
 
     #[test]

@@ -32,11 +32,12 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The arguments of `saltern top`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
-    after_help = "Keys: q leaves, r looks now, arrows scroll\n\nExample:\n  saltern top --every 5s"
+    after_help = "Example:\n  saltern top --every 5s\n\n\
+                  Press q to quit, r to refresh, and the arrow keys to scroll."
 )]
 pub struct TopArguments {
     /// The interval between refreshes
-    #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = super::duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = super::duration::parse)]
     every: Duration,
 }
 
@@ -47,7 +48,7 @@ pub struct TopArguments {
 /// the terminal cannot be used.
 pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     if !(std::io::stdin().is_terminal() && std::io::stdout().is_terminal()) {
-        let message = "saltern top needs a terminal; without one use `saltern cluster status -o \
+        let message = "`saltern top` needs a terminal; in scripts, use `saltern cluster status -o \
                        table` and `saltern job active`";
         return Err(CliError::Usage(message.into()));
     }

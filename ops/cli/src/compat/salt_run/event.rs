@@ -88,7 +88,8 @@ impl EventListener {
                 last_id = message.id.or(last_id);
                 let Ok(event) = serde_json::from_str::<Event>(&message.data) else {
                     session.screen.warn(&format!(
-                        "passed over event {}, which cannot be read",
+                        "skipping event {}, which cannot be parsed; check that salt-run has the \
+                         same version as the masters",
                         last_id.as_deref().unwrap_or("without an id")
                     ))?;
                     continue;
@@ -100,7 +101,7 @@ impl EventListener {
             }
 
             session.screen.warn(&format!(
-                "{}: the stream broke off; asking the next master",
+                "the event stream from {} was interrupted; trying the next master",
                 session.client.server()
             ))?;
             session.client.skip_current_server();

@@ -122,7 +122,8 @@ async fn list(mut arguments: RunnerArguments, session: &mut Session) -> Result<V
     let jobs = lookup::fetch_jobs(&filter, is_match, count.min(JOBS_MAX), session).await?.jobs;
     if jobs.len() == JOBS_MAX {
         session.screen.note(&format!(
-            "the newest {JOBS_MAX} jobs; older ones: saltern job list --before JID"
+            "Showing only the newest {JOBS_MAX} jobs. To list older jobs, run: saltern job list \
+             --before JID"
         ))?;
     }
 
@@ -157,7 +158,7 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
     if page.jobs.len() > ACTIVE_MAX {
         session
             .screen
-            .note(&format!("the newest {ACTIVE_MAX} of {} active jobs", page.jobs.len()))?;
+            .note(&format!("Showing only the newest {ACTIVE_MAX} of {} active jobs.", page.jobs.len()))?;
     }
 
     let mut jobs_by_jid = Map::new();

@@ -24,7 +24,8 @@ pub async fn run(
     let glob = Glob::new(arguments.take("tgt").as_deref().unwrap_or("*"));
     if let Some(kind) = arguments.take_keyword("tgt_type").filter(|kind| kind != "glob") {
         return Err(CliError::Usage(format!(
-            "manage.{verb} takes tgt as a glob, not as {kind}: use saltern minion list"
+            "manage.{verb} supports only tgt_type=glob, not {kind}; pass a glob, or use `saltern \
+             minion list`"
         )));
     }
 
@@ -43,9 +44,10 @@ pub async fn run(
     // A minion's presence is unknown if its master does not respond.
     let unknown = ids_by_presence(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
-        let responding = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
+        let responding = format!("only {} of {} masters responded", list.masters_heard, list.masters_all);
         session.screen.warn(&format!(
-            "it is unknown whether these are up, {responding}: {}",
+            "cannot determine whether these minions are up, because {responding}: {}; check \
+             `saltern cluster status`",
             unknown.join(", ")
         ))?;
     }

@@ -18,55 +18,56 @@ use saltern_wire::{Map, Value};
 
 /// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.
 pub const REFUSED: &[UnsupportedFlag] = &[
-    UnsupportedFlag { flags: &["--async"], instead: "runners here only read, and answer at once" },
-    UnsupportedFlag { flags: &["--skip-grains"], instead: "a master has no grains" },
+    UnsupportedFlag { flags: &["--async"], instead: "runners return immediately; remove the option" },
+    UnsupportedFlag { flags: &["--skip-grains"], instead: "masters have no grains; remove the option" },
     UnsupportedFlag {
         flags: &["-d", "--doc", "--documentation"],
-        instead: "salt-run --help lists the runners",
+        instead: "run `salt-run --help` to list the runners",
     },
     UnsupportedFlag {
         flags: &["-g", "--gather-job-timeout"],
-        instead: "presence is known without asking the minions",
+        instead: "the masters already track which minions are connected; remove the option",
     },
 ];
 
 /// The name of every supported runner, with its description for `--help`.
 pub const RUNNERS: &[(&str, &str)] = &[
-    ("cluster.members", "who leads, who votes"),
-    ("cluster.ring_info", "which masters there are; there is no ring"),
-    ("fileserver.dir_list", "[saltenv=base]: the directories of an environment"),
-    ("fileserver.empty_dir_list", "[saltenv=base]: those that are empty"),
-    ("fileserver.envs", "the environments of files"),
-    ("fileserver.file_list", "[saltenv=base]: the files of an environment"),
-    ("fileserver.symlink_list", "[saltenv=base]: nothing, since links are followed"),
-    ("fileserver.update", "fetches the remotes and reads the watched directories now"),
-    ("git_pillar.update", "the same"),
-    ("jobs.active", "jobs that a minion still owes an answer for"),
-    ("jobs.exit_success", "JID: whether each minion returned success"),
-    ("jobs.last_run", "[function=FUNCTION]: the newest job, whole"),
-    ("jobs.list_job", "JID: one job, whole"),
+    ("cluster.members", "show the leader and the voters"),
+    ("cluster.ring_info", "list the masters (Saltern has no hash ring)"),
+    ("fileserver.dir_list", "[saltenv=base]: list the directories of an environment"),
+    ("fileserver.empty_dir_list", "[saltenv=base]: list the empty directories of an environment"),
+    ("fileserver.envs", "list the environments"),
+    ("fileserver.file_list", "[saltenv=base]: list the files of an environment"),
+    ("fileserver.symlink_list", "[saltenv=base]: always empty, because symbolic links are followed"),
+    ("fileserver.update", "fetch the Git remotes and reread the watched directories now"),
+    ("git_pillar.update", "the same as fileserver.update"),
+    ("jobs.active", "list the jobs that are still waiting for minions to return"),
+    ("jobs.exit_success", "JID: show whether the job succeeded on each minion"),
+    ("jobs.last_run", "[function=FUNCTION]: show the newest job with its returns"),
+    ("jobs.list_job", "JID: show a job with its returns"),
     (
         "jobs.list_jobs",
-        "[search_function=] [search_target=] [start_time=] [end_time=] [count=]: jobs, \
+        "[search_function=] [search_target=] [start_time=] [end_time=] [count=]: list jobs, \
          oldest first",
     ),
-    ("jobs.lookup_jid", "JID: what a job returned"),
-    ("jobs.print_job", "JID: one job, whole, under its jid"),
-    ("manage.alived", "minions that are connected"),
-    ("manage.down", "minions that are not connected"),
-    ("manage.joined", "minions that are connected"),
-    ("manage.list_not_state", "minions that are not connected"),
-    ("manage.list_state", "minions that are connected"),
-    ("manage.not_alived", "minions that are not connected"),
-    ("manage.not_joined", "minions that are not connected"),
-    ("manage.not_present", "minions that are not connected"),
-    ("manage.present", "minions that are connected"),
-    ("manage.status", "minions that are connected, and those that are not"),
-    ("manage.up", "minions that are connected"),
-    ("manage.versions", "versions of minions"),
-    ("mine.get", "TARGET FUNCTION [tgt_type=glob]: what minions published"),
-    ("pillar.show_pillar", "MINION [pillarenv=]: its pillar, with secrets masked"),
-    ("state.event", "[TAG] [count=N] [pretty=True]: events as they happen"),
+    ("jobs.lookup_jid", "JID: show the returns of a job"),
+    ("jobs.print_job", "JID: show a job with its returns, keyed by its job id"),
+    ("manage.alived", "list the connected minions"),
+    ("manage.down", "list the disconnected minions"),
+    ("manage.joined", "list the connected minions"),
+    ("manage.list_not_state", "list the disconnected minions"),
+    ("manage.list_state", "list the connected minions"),
+    ("manage.not_alived", "list the disconnected minions"),
+    ("manage.not_joined", "list the disconnected minions"),
+    ("manage.not_present", "list the disconnected minions"),
+    ("manage.present", "list the connected minions"),
+    ("manage.status", "list the connected and the disconnected minions"),
+    ("manage.up", "list the connected minions"),
+    ("manage.versions", "show the version of each minion"),
+    ("mine.get", "TARGET FUNCTION [tgt_type=glob]: show the values that minions published to the \
+                  mine"),
+    ("pillar.show_pillar", "MINION [pillarenv=]: show a minion's pillar, with secrets masked"),
+    ("state.event", "[TAG] [count=N] [pretty=True]: print events as they happen"),
 ];
 
 /// The command-line arguments of `salt-run`.
@@ -75,7 +76,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     name = "salt-run",
     version,
     override_usage = "salt-run [options] <runner> [arguments]",
-    about = "Salt's command line for what concerns the masters",
+    about = "Salt-compatible command that shows jobs, minions, files and events from the masters",
     after_help = runners_help()
 )]
 pub struct Arguments {
@@ -137,7 +138,7 @@ impl RunnerArguments {
     fn take_required(&mut self, name: &str) -> Result<String, CliError> {
         self.take(name).ok_or_else(|| {
             CliError::Usage(format!(
-                "{} needs {name}: salt-run {} {name}=…",
+                "{} is missing the argument {name}; run `salt-run {} {name}=VALUE`",
                 self.runner, self.runner
             ))
         })
@@ -147,7 +148,7 @@ impl RunnerArguments {
     /// passed, and fails with a usage error if it is not a number.
     fn take_number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
         let Some(text) = self.take_keyword(name) else { return Ok(None) };
-        let wrong = || CliError::Usage(format!("{}: {name}={text} is not a number", self.runner));
+        let wrong = || CliError::Usage(format!("{}: invalid argument {name}={text}; specify a whole number", self.runner));
         text.parse().map(Some).map_err(|_| wrong())
     }
 
@@ -166,7 +167,7 @@ impl RunnerArguments {
         }
 
         Err(CliError::Usage(format!(
-            "{} does not take {}; salt-run --help lists what it takes",
+            "{} does not accept {}; run `salt-run --help` to see its arguments",
             self.runner,
             unused.join(", ")
         )))
@@ -183,7 +184,8 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let invocation = invocation.map_err(|error| CliError::Usage(error.to_string()))?;
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
-        let message = format!("'{runner}' is not available; salt-run --help lists what is");
+        let message = format!("'{runner}' is not available; run `salt-run --help` to list the \
+                               supported runners");
         return Err(CliError::Usage(message));
     }
 

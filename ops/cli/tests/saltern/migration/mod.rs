@@ -154,10 +154,10 @@ fn assess_lists_every_finding_and_ends_with_a_verdict() {
     // bridge.
     let expected = [
         "file.directory             shop/init.sls:1",
-        "(use labels)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
-        "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: \
+        "(use labels instead)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
+        "minion uses\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: \
          the state function 'reg.present'\n  shop/init.sls:20:",
-        "Needs the bridge\n  _grains/rack.py:1",
+        "Needs the Python bridge\n  _grains/rack.py:1",
         "shop/init.sls:12: the template engine 'py'",
         "python.sls:1: only stock Salt can render this file, so its states were not checked; \
          pass --against-salt to check them",
@@ -224,7 +224,7 @@ b: {module.run: [publish.publish: []]}
         64,
         &["minion 'id' is not a mapping of grains"],
     );
-    sandbox.assert_shell("saltern assess tmp", 2, &["the tree has no SLS"]);
+    sandbox.assert_shell("saltern assess tmp", 2, &["no SLS files found in the state tree"]);
     sandbox.assert_shell("saltern assess absent", 66, &["absent: No such file"]);
     sandbox.assert_shell("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
 }
@@ -378,7 +378,7 @@ render: {}";
     let expected =
         ["unknown field `rendre`", "has no expectations", "No matching sls", "0 passed, 4 failed"];
     sandbox.assert_shell("cd salt; saltern state test typo empty alone absent", 1, &expected);
-    sandbox.assert_shell("cd tmp; saltern state test", 2, &["the tree has no test"]);
+    sandbox.assert_shell("cd tmp; saltern state test", 2, &["no state tests found"]);
 
     // `state.check` runs the same checks on a minion, and detects drift.
     sandbox.assert_shell("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);

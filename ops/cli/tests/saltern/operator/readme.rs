@@ -50,7 +50,7 @@ const EXPECTED_OUTPUT: [(&str, &[&str]); 9] = [
             "quorum: yes\nfailure tolerance: 0",
         ],
     ),
-    ("kill -9 %2", &["no quorum", "exit 75", "Accepted Keys:\nweb-1\n", "this answer is "]),
+    ("kill -9 %2", &["no quorum", "exit 75", "Accepted Keys:\nweb-1\n", "this data from "]),
     ("saltern-master run", &["web-1:\n    True", "quorum: yes\nfailure tolerance: 1"]),
     ("kill $(jobs -p)", &[]),
 ];
