@@ -41,8 +41,10 @@ fn run(work: impl Future<Output = u8>) -> ExitCode {
         match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
-                eprintln!("ERROR: cannot start worker threads: {error}; check the limits on \
-                           processes, open files and memory");
+                eprintln!(
+                    "ERROR: cannot start worker threads: {error}; check the limits on \
+                           processes, open files and memory"
+                );
                 return ExitCode::from(71);
             }
         };

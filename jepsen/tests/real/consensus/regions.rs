@@ -460,7 +460,8 @@ async fn without_a_majority_consistent_reads_fail_and_other_reads_report_their_a
         assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", describe_output(&refused));
         let stale = test_cluster.saltern(&[2], command)?;
         assert!(
-            stale.status.success() && describe_output(&stale).contains("WARNING: no quorum: this data"),
+            stale.status.success()
+                && describe_output(&stale).contains("WARNING: no quorum: this data"),
             "{command:?}: {}",
             describe_output(&stale)
         );

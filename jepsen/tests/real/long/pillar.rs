@@ -346,7 +346,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.retry("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
 
     // `configure` restarted that master with a changed pillar setting, which `doctor` must report.
-    lab.retry("saltern doctor --no-local | grep 'its settings differ'")?;
+    lab.retry("saltern doctor --no-local | grep 'pillar settings differ'")?;
 
     // New runs get the new value, also after a master is removed.
     let check_secrets_arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \

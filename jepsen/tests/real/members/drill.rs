@@ -243,7 +243,9 @@ async fn check_refusals_and_allow_drills(test_cluster: &mut RealCluster) -> anyh
     let crash = shortened_scenario("leader-crash")?;
     let (refused, _) = run_drill(test_cluster, &crash, &cluster, &[])?;
     assert_eq!(refused.status.code(), Some(2), "{}", describe_output(&refused));
-    for expected in ["drills_allowed true", "the drill was not started because a safety check failed"] {
+    for expected in
+        ["drills_allowed true", "the drill was not started because a safety check failed"]
+    {
         assert!(
             String::from_utf8_lossy(&refused.stderr).contains(expected),
             "{}",

@@ -588,11 +588,7 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     let finding = format!("ERROR certificates of {thief}: ");
     let report = format!("reports that {thief} sent it an invalid share of the CA key");
     shell.check_output(&format!("{saltern} doctor --no-local"), 1, &[&finding, &report])?;
-    shell.check_output(
-        &format!("{saltern} cluster rotate-secrets --show"),
-        0,
-        &[&report],
-    )?;
+    shell.check_output(&format!("{saltern} cluster rotate-secrets --show"), 0, &[&report])?;
     shell.check_output(
         &format!("{saltern} audit --action ca.wrong-part -o json"),
         0,

@@ -366,7 +366,11 @@ impl PlanScenario {
                 "a deployment takes no batch, whose places absent minions would keep",
             ),
             ("plan '*' absent", 1, "no state ran: minion-1, minion-2"),
-            ("enrolment autosign '*' uuid /dev/null", 66, "contains no grain values; write one value per line"),
+            (
+                "enrolment autosign '*' uuid /dev/null",
+                66,
+                "contains no grain values; write one value per line",
+            ),
             (
                 "enrolment revoke 0000000000000000",
                 1,

@@ -4,7 +4,7 @@
 use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{plural, Printable, document};
+use crate::output::{Printable, document, plural};
 use saltern_wire::api::{JobState, JobSummary};
 use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};

@@ -45,9 +45,9 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
                         .show(&SettingsPage(Map::from_iter([(name, value.clone())])))?,
                     None => {
                         let known = settings.keys().cloned().collect::<Vec<_>>().join(", ");
-                        session
-                            .screen
-                            .error(&format!("unknown cluster setting {name:?}; the settings are {known}"))?;
+                        session.screen.error(&format!(
+                            "unknown cluster setting {name:?}; the settings are {known}"
+                        ))?;
                         return Ok(EXIT_USAGE);
                     }
                 },

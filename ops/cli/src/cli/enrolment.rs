@@ -49,7 +49,7 @@ pub enum EnrolmentCommand {
         file: PathBuf,
         /// The number of minions that may use each value [default: unlimited]
         #[arg(long, value_name = "N")]
- uses: Option<u32>,
+        uses: Option<u32>,
         /// How long the values are valid [default: until they are revoked]
         #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
         ttl: Option<Duration>,
@@ -120,7 +120,9 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
         }
         EnrolmentCommand::Revoke { id } => {
             session.client.delete::<TokenId>(&format!("{PATH}/{id}")).await?;
-            session.screen.note(&format!("Revoked {id}. New minions can no longer enrol with it."))?;
+            session
+                .screen
+                .note(&format!("Revoked {id}. New minions can no longer enrol with it."))?;
         }
     }
 

@@ -144,9 +144,9 @@ impl EventWatcher {
                             Err(error) => {
                                 let id = event.id.as_deref().unwrap_or("without an id");
                                 session.screen.warn(&format!(
-                                    "skipping event {id}, which cannot be parsed: {error}; check that \
+                                "skipping event {id}, which cannot be parsed: {error}; check that \
                                  `saltern` has the same version as the masters"
-                                ))?;
+                            ))?;
                                 self.from = event.id.or(self.from.take());
                             }
                         }

@@ -150,10 +150,10 @@ impl JobFollower {
         };
         match serde_json::from_str::<JobEvent>(&event.data) {
             Ok(event) => Ok(FollowEvent::Step(self.apply_event(event, tally))),
-            Err(error) => {
-                Ok(self
-                    .handle_broken_stream(format!("the master sent a malformed event: {error}"), session))
-            }
+            Err(error) => Ok(self.handle_broken_stream(
+                format!("the master sent a malformed event: {error}"),
+                session,
+            )),
         }
     }
 
@@ -179,8 +179,11 @@ impl JobFollower {
     /// Drops the current stream, which failed with `cause`, and makes the next call try the next
     /// master. Returns the event that reports this.
     fn handle_broken_stream(&mut self, cause: String, session: &mut Session) -> FollowEvent {
-        let cause = format!("the job's event stream from {} was interrupted: {cause}; trying the \
-                             next master", session.client.server());
+        let cause = format!(
+            "the job's event stream from {} was interrupted: {cause}; trying the \
+                             next master",
+            session.client.server()
+        );
         session.client.skip_current_server();
         self.events = None;
         self.broke = true;

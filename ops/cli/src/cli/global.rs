@@ -127,9 +127,10 @@ impl GlobalOptions {
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
-            let message =
-                format!("--server or SALTERN_SERVER lists {count} addresses; specify between 1 \
-                         and {SERVERS_MAX}");
+            let message = format!(
+                "--server or SALTERN_SERVER lists {count} addresses; specify between 1 \
+                         and {SERVERS_MAX}"
+            );
             return Err(CliError::Usage(message));
         }
 
@@ -216,7 +217,8 @@ impl GlobalOptions {
             Some(token) => Ok(Some(token)),
             None => Err(CliError::Usage(
                 "invalid API token in SALTERN_TOKEN; it must be one word of printable ASCII, as \
-                 printed by `saltern token create`".into(),
+                 printed by `saltern token create`"
+                    .into(),
             )),
         }
     }
@@ -235,7 +237,9 @@ fn read_token_file(path: &Path) -> Result<Token, CliError> {
 
     let length = std::fs::metadata(path).map_err(|error| usage_error(&error))?.len();
     if length > TOKEN_BYTES_MAX {
-        return Err(usage_error(&format!("its size of {length} bytes exceeds the limit of {TOKEN_BYTES_MAX}")));
+        return Err(usage_error(&format!(
+            "its size of {length} bytes exceeds the limit of {TOKEN_BYTES_MAX}"
+        )));
     }
 
     let text = std::fs::read_to_string(path).map_err(|error| usage_error(&error))?;

@@ -5,7 +5,7 @@ use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
-use crate::output::{plural, Printable, document, nested};
+use crate::output::{Printable, document, nested, plural};
 use saltern_client::query;
 use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion};
 use saltern_wire::cast;
@@ -135,8 +135,10 @@ async fn explain_missing(
     if view.missing.is_empty() {
         session.screen.note("Every targeted minion has returned.")?;
     } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete()) {
-        session.screen.note(&format!("Connection status is based on {coverage} only, so it may be \
-                                 incomplete."))?;
+        session.screen.note(&format!(
+            "Connection status is based on {coverage} only, so it may be \
+                                 incomplete."
+        ))?;
     }
 
     session.screen.show(&MissingMinionsPage(view.missing))?;

@@ -246,7 +246,10 @@ fn confirm(
     if yes || !selection.is_everything() {
         return Ok(());
     }
-    session.confirm(&format!("The selection covers every minion. The matching keys will be {}.", decision.past_participle()))
+    session.confirm(&format!(
+        "The selection covers every minion. The matching keys will be {}.",
+        decision.past_participle()
+    ))
 }
 
 /// Sends `decision` for the selected minion keys to the masters and prints the changes. With

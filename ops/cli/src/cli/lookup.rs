@@ -72,8 +72,10 @@ pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
         .or_else(in_utc)
         .and_then(|time| u64::try_from(time.as_microsecond()).ok());
     micros.map(LogicalTime::from_unix_micros).ok_or_else(|| {
-        format!("invalid time {text:?}; use a duration such as 12h, a date such as 2026-11-23, or \
-                 '2026-11-23 18:00'")
+        format!(
+            "invalid time {text:?}; use a duration such as 12h, a date such as 2026-11-23, or \
+                 '2026-11-23 18:00'"
+        )
     })
 }
 
@@ -212,7 +214,9 @@ pub fn report_unmatched(
     session: &mut Session,
 ) -> Result<u8, CliError> {
     for MissingMinion { minion, reason, .. } in unmatched {
-        session.screen.error(&format!("minion {minion} is listed in the target but was skipped: {reason}"))?;
+        session
+            .screen
+            .error(&format!("minion {minion} is listed in the target but was skipped: {reason}"))?;
     }
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
 }

@@ -74,7 +74,7 @@ fn write_subcommand(command: &Command, out: &mut Vec<u8>) -> io::Result<()> {
     let usage = command.clone().render_usage().to_string();
     let words: Vec<&str> = usage.trim_start_matches("Usage:").split_whitespace().collect();
     let about = command.get_long_about().or(command.get_about());
-let about = about.map(ToString::to_string).unwrap_or_default();
+    let about = about.map(ToString::to_string).unwrap_or_default();
     Roff::new()
         .control("SS", [])
         .text([roman(words.join(" "))])

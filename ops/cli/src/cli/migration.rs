@@ -6,7 +6,7 @@
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{plural, Printable, Screen, document};
+use crate::output::{Printable, Screen, document, plural};
 use saltern_lab::markup::escape_xml;
 use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
@@ -112,13 +112,17 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     };
 
     if assessment.sls == 0 {
-        screen.error("no SLS files found in the state tree; pass the directories that are listed \
-                      in Salt's file_roots")?;
+        screen.error(
+            "no SLS files found in the state tree; pass the directories that are listed \
+                      in Salt's file_roots",
+        )?;
         return Ok(EXIT_NO_MATCH);
     }
     if !assessment.ready && arguments.site.pillar_root.is_empty() {
-        screen.warn("the tree was assessed with an empty pillar, which may cause failures; pass \
-                     the pillar directory with --pillar-root")?;
+        screen.warn(
+            "the tree was assessed with an empty pillar, which may cause failures; pass \
+                     the pillar directory with --pillar-root",
+        )?;
     }
 
     screen.show(&assessment)?;
@@ -214,8 +218,10 @@ async fn run_and_parse<T: DeserializeOwned>(
 ) -> Result<Result<T, u8>, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::Input {
         path: minion_program(),
-        cause: format!("{error}; this command needs the package saltern-minion in the same \
-                        version as `saltern`"),
+        cause: format!(
+            "{error}; this command needs the package saltern-minion in the same \
+                        version as `saltern`"
+        ),
     };
 
     let output = async { command.spawn()?.wait_with_output().await }
@@ -244,8 +250,11 @@ impl Printable for Assessment {
         };
 
         // List each built-in function that the tree uses, with the first location that uses it.
-        let mut text =
-            format!("{}, rendered for {minions}\n\n{}\n", plural(self.sls, "SLS file"), paint(HEAD, "Built in"));
+        let mut text = format!(
+            "{}, rendered for {minions}\n\n{}\n",
+            plural(self.sls, "SLS file"),
+            paint(HEAD, "Built in")
+        );
         for (function, locations) in &self.native {
             let more = if locations.len() > 1 {
                 format!(" and {} more", locations.len() - 1)
@@ -268,7 +277,8 @@ impl Printable for Assessment {
         }
 
         if let Some(same) = self.same_as_salt {
-            text += &format!("\nStock Salt produces the same data in {}.\n", plural(same, "rendering"));
+            text +=
+                &format!("\nStock Salt produces the same data in {}.\n", plural(same, "rendering"));
         }
         format!("{text}\n{}\n", paint(if self.ready { TEXT } else { BAD }, &self.verdict))
     }

@@ -43,9 +43,9 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     let has_values = !entries.is_empty();
     session.screen.show(&MineEntries(entries))?;
     if !has_values {
-        session
-            .screen
-            .note(&format!("No minion that matches {target} has published {function} to the mine."))?;
+        session.screen.note(&format!(
+            "No minion that matches {target} has published {function} to the mine."
+        ))?;
     }
 
     let code =

@@ -323,7 +323,8 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
     } else if cli.global.as_of {
         Err(CliError::Usage(
             "--as-of does not apply to this command, because it does not show a single response \
-             from a master; remove the option".into(),
+             from a master; remove the option"
+                .into(),
         ))
     } else if let (Command::Man { dir }, None) = (&cli.command, cli.global.watch) {
         print_written_files(

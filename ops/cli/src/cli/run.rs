@@ -14,7 +14,7 @@ use super::target::TargetOptions;
 use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
-use crate::output::{plural, Format, Printable, ndjson, nested};
+use crate::output::{Format, Printable, ndjson, nested, plural};
 use saltern_wire::api::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
@@ -372,7 +372,12 @@ fn print_final_report(
     }
     if !missing.is_empty() {
         let all = tally.returns().len() + missing.len();
-        session.screen.error(&format!("{} of {} did not return; to find out why, run `saltern job why {}`", missing.len(), plural(all, "minion"), tally.jid))?;
+        session.screen.error(&format!(
+            "{} of {} did not return; to find out why, run `saltern job why {}`",
+            missing.len(),
+            plural(all, "minion"),
+            tally.jid
+        ))?;
     }
 
     Ok(())

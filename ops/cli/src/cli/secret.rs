@@ -139,8 +139,10 @@ fn read_value(name: &str) -> Result<String, CliError> {
         io::read_to_string(io::stdin().take(2 * SECRET_BYTES_MAX as u64))
     };
     let text = read.map_err(|error| {
-        CliError::Usage(format!("cannot read the secret from standard input: {error}; the value \
-                                 must be text, so encode binary data as base64"))
+        CliError::Usage(format!(
+            "cannot read the secret from standard input: {error}; the value \
+                                 must be text, so encode binary data as base64"
+        ))
     })?;
 
     let value = if text.lines().count() == 1 { text.trim_end_matches(['\r', '\n']) } else { &text };

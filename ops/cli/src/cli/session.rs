@@ -92,9 +92,10 @@ impl Session {
     pub fn confirm(&mut self, question: &str) -> Result<(), CliError> {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
-            let message =
-                format!("cannot ask for confirmation because stdin is not a terminal; pass --yes \
-                         to confirm: {question}");
+            let message = format!(
+                "cannot ask for confirmation because stdin is not a terminal; pass --yes \
+                         to confirm: {question}"
+            );
             return Err(CliError::Usage(message));
         }
 

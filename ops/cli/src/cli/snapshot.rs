@@ -9,7 +9,7 @@
 
 use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
-use crate::output::{plural, Format, Printable, Screen, document, nested};
+use crate::output::{Format, Printable, Screen, document, nested, plural};
 use crate::termination::termination_signal;
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
@@ -90,9 +90,11 @@ pub async fn run(
         SnapshotCommand::Save { file, force } => {
             let mut client = global.client(entropy)?;
             if file.exists() && !force {
-                let message =
-                    format!("{} already exists; choose another file name, or pass --force to \
-                             overwrite it", file.display());
+                let message = format!(
+                    "{} already exists; choose another file name, or pass --force to \
+                             overwrite it",
+                    file.display()
+                );
                 return Err(CliError::Usage(message));
             }
 
@@ -105,7 +107,9 @@ pub async fn run(
             if let Some(count) = verified.end.counts.get("environments_lacking") {
                 screen.note(&format!(
                     "The backup was saved without the files of {}, because they are lost or \
-                     corrupt. Keep your older backups, and run `saltern doctor`.", plural(*count, "environment")))?;
+                     corrupt. Keep your older backups, and run `saltern doctor`.",
+                    plural(*count, "environment")
+                ))?;
                 screen.show(&ArchiveOutput { file, verified })?;
                 return Ok(1);
             }
@@ -378,7 +382,7 @@ mod tests {
 
         assert!(text.contains(&page.verified.head.time.to_string()), "{text}");
 
-// A flipped bit is reported with its section.
+        // A flipped bit is reported with its section.
         let mut corrupted = SMALL.to_vec();
         let at = SMALL.len() - 100;
         corrupted[at] ^= 1;

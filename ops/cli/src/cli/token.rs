@@ -105,10 +105,7 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             let response =
                 session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
             let revoked: TokenRecord = session.unwrap_response(response)?;
-            session.screen.note(&format!(
-                "Revoked token {} ({}).",
-                revoked.name, revoked.id
-            ))?;
+            session.screen.note(&format!("Revoked token {} ({}).", revoked.name, revoked.id))?;
             session.screen.show(&Tokens(vec![revoked]))?;
         }
         TokenCommand::Whoami => {
@@ -131,8 +128,9 @@ fn format_permissions(grant: &Grant) -> String {
 /// Parses the YAML value of a `--call` option.
 fn parse_call_pattern(text: &str) -> Result<CallPattern, String> {
     let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
-    serde_saphyr::from_str(text)
-        .map_err(|error| format!("invalid call pattern: {}; use the form {form}", error.without_snippet()))
+    serde_saphyr::from_str(text).map_err(|error| {
+        format!("invalid call pattern: {}; use the form {form}", error.without_snippet())
+    })
 }
 
 /// The output of `token create`. The default format prints only the token, so that it can be piped.

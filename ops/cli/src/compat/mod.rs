@@ -119,8 +119,14 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
                   an API token",
     },
     UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
-    UnsupportedFlag { flags: &["--hard-crash"], instead: "there are no Python tracebacks to show; remove the option" },
-    UnsupportedFlag { flags: &["--config-dump"], instead: "use `saltern config get` to show the cluster settings" },
+    UnsupportedFlag {
+        flags: &["--hard-crash"],
+        instead: "there are no Python tracebacks to show; remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--config-dump"],
+        instead: "use `saltern config get` to show the cluster settings",
+    },
 ];
 
 /// Returns the Salt program that the file name in `program_path` (usually `argv[0]`) denotes, or
@@ -332,7 +338,11 @@ fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
         && let Some(refused) = find_unsupported_flag(salt_command, flag)
     {
-        eprintln!("ERROR: {} does not support {flag} in Saltern: {}", salt_command.name(), refused.instead);
+        eprintln!(
+            "ERROR: {} does not support {flag} in Saltern: {}",
+            salt_command.name(),
+            refused.instead
+        );
         return EXIT_USAGE;
     }
 

@@ -6,12 +6,12 @@
 //! finds these minions with `saltutil.find_job`. Saltern reads the job's progress from the cluster
 //! and does not query the minions.
 
-use crate::output::plural;
 use super::form::{Outputter, SaltFormat};
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
+use crate::output::plural;
 use saltern_wire::api::{
     ApiErrorCode, MissingMinion, Presence, ReturnView, SubmitJobRequest, SubmittedJob,
 };
@@ -213,8 +213,10 @@ impl Arguments {
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
-            CliError::Usage(format!("invalid --batch-wait {wait_s}; specify a number of seconds, 0 or \
-                                 more"))
+            CliError::Usage(format!(
+                "invalid --batch-wait {wait_s}; specify a number of seconds, 0 or \
+                                 more"
+            ))
         })?;
         let wait_ms = cast::millis(wait);
 
@@ -478,7 +480,9 @@ fn print_final_report(
         let all = tally.returns().len() + missing.len();
         session.screen.error(&format!(
             "{} of {} did not return: {}",
-            missing.len(), plural(all, "minion"), names.join(", ")
+            missing.len(),
+            plural(all, "minion"),
+            names.join(", ")
         ))?;
     }
 

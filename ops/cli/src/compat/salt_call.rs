@@ -14,7 +14,10 @@ use std::process::Stdio;
 
 /// The flags of `salt-call` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
-    UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items instead" },
+    UnsupportedFlag {
+        flags: &["-g", "--grains"],
+        instead: "run the function grains.items instead",
+    },
     UnsupportedFlag {
         flags: &["-d", "--doc", "--documentation"],
         instead: "run the function sys.doc instead",
@@ -28,7 +31,10 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         flags: &["--return", "--metadata", "--set-metadata"],
         instead: "local calls are not recorded; remove the option",
     },
-    UnsupportedFlag { flags: &["--master"], instead: "the running minion chooses the master; remove the option" },
+    UnsupportedFlag {
+        flags: &["--master"],
+        instead: "the running minion chooses the master; remove the option",
+    },
     UnsupportedFlag {
         flags: &["--refresh-grains-cache", "--skip-grains"],
         instead: "grains are collected again for every call; remove the option",
@@ -105,9 +111,10 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
 
     // `Command::output` is avoided because it would capture stderr, which the operator must see.
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
-        let cause =
-            format!("{error}; salt-call needs the program saltern-minion, so install the package \
-                     saltern-minion");
+        let cause = format!(
+            "{error}; salt-call needs the program saltern-minion, so install the package \
+                     saltern-minion"
+        );
         CliError::Input { path: program.clone(), cause }
     })?;
     let code = output

@@ -5,10 +5,10 @@
 //! Salt does. If standard input is not a terminal, it requires `--yes`. Salt would treat the end of
 //! its input as a yes.
 
-use crate::output::plural;
 use super::form::Outputter;
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
+use crate::output::plural;
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
 use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
@@ -358,7 +358,11 @@ async fn change_keys(
         arguments.common.print_message(confirmation_text(action, &selected).trim_end(), session)?;
     }
     if !arguments.yes {
-        session.confirm(&format!("{} will be {}.", plural(selected.len(), "key"), action.past_tense()))?;
+        session.confirm(&format!(
+            "{} will be {}.",
+            plural(selected.len(), "key"),
+            action.past_tense()
+        ))?;
     }
 
     // Change the keys. A key that is ambiguous or has changed meanwhile is reported and skipped.

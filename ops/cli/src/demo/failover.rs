@@ -5,10 +5,10 @@
 //! independently of what the cluster reports. Probes on the surviving masters measure how long
 //! writes pause, and how long the leader's minions take to reconnect.
 
-use crate::output::plural;
 use super::DemoNarrator;
 use super::report::FailoverReport;
 use super::states::StatesDemo;
+use crate::output::plural;
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
@@ -77,9 +77,10 @@ pub async fn kill_leader_during_burst(
     for index in 0..job_count {
         if index == job_count / 2 {
             states.start_applying(narrator).await?;
-            let process =
-                cluster.fleet.masters[leader].process.take().context("cannot kill the demo's leader because it is not running; this is \
-                                 a bug")?;
+            let process = cluster.fleet.masters[leader].process.take().context(
+                "cannot kill the demo's leader because it is not running; this is \
+                                 a bug",
+            )?;
             narrator.print_line(&format!(
                 "kill -9 {} ({})",
                 process.id(),

@@ -22,8 +22,8 @@ pub mod states;
 pub mod tour;
 pub mod web_ui;
 
-use crate::output::plural;
 use crate::output::Format;
+use crate::output::plural;
 use crate::termination::termination_signal;
 use report::FailoverReport;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -139,10 +139,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     if format.is_human_readable() {
         outcome.print(&mut narrator);
         narrator.print_line("");
-        narrator.print_line(&format!(
-            "Sign in to the web UI at:  {}",
-            login.address
-        ));
+        narrator.print_line(&format!("Sign in to the web UI at:  {}", login.address));
         narrator.print_line(&format!("  token  {}", login.token));
         narrator.print_line(
             "  Your browser will show a certificate warning, because the cluster uses its own CA.",
@@ -236,7 +233,9 @@ async fn start_and_demonstrate(
     };
 
     narrator.print_line(&format!(
-        "Starting a cluster of {} and {} in {}", plural(plan.masters, "master"), plural(plan.minions, "minion"),
+        "Starting a cluster of {} and {} in {}",
+        plural(plan.masters, "master"),
+        plural(plan.minions, "minion"),
         dir.display()
     ));
 

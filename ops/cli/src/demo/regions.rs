@@ -11,8 +11,8 @@
 //! The report shows the measured pause next to the predicted one, and states plainly if the
 //! forecast was wrong.
 
-use crate::output::plural;
 use super::DemoNarrator;
+use crate::output::plural;
 use anyhow::Context;
 use saltern_client::query;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -55,7 +55,9 @@ pub fn distances(
     anyhow::ensure!(
         masters >= regions.len(),
         "cannot spread {} over {} regions; start more masters with --masters, or list fewer \
-         regions with --regions", plural(masters, "master"), regions.len()
+         regions with --regions",
+        plural(masters, "master"),
+        regions.len()
     );
 
     let longest_us = round_trips_ms.iter().max().copied().unwrap_or(0) * 1_000;
@@ -198,7 +200,10 @@ pub async fn demonstrate_region_loss(
         let commit = candidate
             .commit_us
             .map_or_else(|| "an unknown time".into(), |us| format!("{} ms", us / 1_000));
-        narrator.print_line(&format!("  {} could become the leader and commit writes in {commit}", candidate.name));
+        narrator.print_line(&format!(
+            "  {} could become the leader and commit writes in {commit}",
+            candidate.name
+        ));
     }
 
     // Kill that region's masters while a probe keeps writing through the others.
@@ -212,7 +217,8 @@ pub async fn demonstrate_region_loss(
     probe.wait_for_writes(1).await?;
     narrator.print_line("");
     narrator.print_line(&format!(
-        "Simulating the loss of region {leader_region_before}: kill -9 of {}", plural(lost.len(), "master")
+        "Simulating the loss of region {leader_region_before}: kill -9 of {}",
+        plural(lost.len(), "master")
     ));
     for index in &lost {
         if let Some(process) = cluster.fleet.masters[*index].process.take() {
@@ -277,17 +283,21 @@ async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<Clus
         }
     };
 
-    tokio::time::timeout(MEASUREMENT_TIMEOUT, poll)
-        .await
-        .context("timed out waiting for the demo's masters to measure the latency between them; \
-                  the machine may be overloaded, so try again")
+    tokio::time::timeout(MEASUREMENT_TIMEOUT, poll).await.context(
+        "timed out waiting for the demo's masters to measure the latency between them; \
+                  the machine may be overloaded, so try again",
+    )
 }
 
 fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result<String> {
-    let leader = status.leader.as_ref().context("the demo cluster has no leader; the machine may be overloaded, \
-                                 so try again")?;
+    let leader = status.leader.as_ref().context(
+        "the demo cluster has no leader; the machine may be overloaded, \
+                                 so try again",
+    )?;
     let master = cluster.fleet.masters.iter().find(|master| master.name == *leader);
-    master.map(|master| master.region.clone()).context("the leader is not one of the demo's masters; this is a bug")
+    master
+        .map(|master| master.region.clone())
+        .context("the leader is not one of the demo's masters; this is a bug")
 }
 
 /// Requests the first master's forecast of what would happen if `region` were lost.

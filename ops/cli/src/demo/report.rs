@@ -1,7 +1,7 @@
 //! The report on killing the leader during a burst of jobs.
 
-use crate::output::plural;
 use super::DemoNarrator;
+use crate::output::plural;
 use serde::Serialize;
 
 /// The measurements of the demo in which the leader is killed during a burst of jobs.
@@ -63,7 +63,10 @@ impl FailoverReport {
         narrator.print_line(&format!(
             "Writes paused for {:.0} ms. The killed master's {} reconnected within {:.0} ms (99th \
              percentile). Load average: {:.1}.",
-            self.write_gap_ms, plural(self.minions_moved, "minion"), self.minion_gap_ms_p99, self.load
+            self.write_gap_ms,
+            plural(self.minions_moved, "minion"),
+            self.minion_gap_ms_p99,
+            self.load
         ));
 
         narrator.print_line(if self.passed() {

@@ -109,7 +109,8 @@ impl StatesDemo {
     /// minion, or the drift was not fixed.
     pub async fn finish(self, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
         let (exit_success, exit_drift_found) = (0, 1);
-        let applying = self.applying.context("the demo did not start applying its plan; this is a bug")?;
+        let applying =
+            self.applying.context("the demo did not start applying its plan; this is a bug")?;
         wait_and_print_output(applying, exit_success, narrator).await?;
 
         // Each run of the `reload` state appends one line to the file `reloads`.
@@ -118,8 +119,12 @@ impl StatesDemo {
         for root in &self.roots {
             let is_exact = read(root, CONFIG_FILE) == DESIRED_CONFIG
                 && read(root, "reloads").lines().count() == 1;
-            ensure!(is_exact, "demo check failed: the plan was not applied exactly once in {}; \
-                               this is a bug", root.display());
+            ensure!(
+                is_exact,
+                "demo check failed: the plan was not applied exactly once in {}; \
+                               this is a bug",
+                root.display()
+            );
         }
 
         // Cause drift on the last minion. `saltern drift` then exits with 1 and makes a plan to fix

@@ -32,7 +32,8 @@ pub struct WebLogin {
 /// Fails if no master is running, its token file cannot be read, or signing in does not work.
 pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let running = cluster.fleet.masters.iter().find(|master| master.process.is_some());
-    let master = running.context("cannot sign in to the demo's web UI because no master is running")?;
+    let master =
+        running.context("cannot sign in to the demo's web UI because no master is running")?;
     let file = master.data().join("api.token");
     let token = std::fs::read_to_string(&file)
         .with_context(|| file.display().to_string())?
@@ -62,8 +63,10 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let cookie = login_response.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = cookie.and_then(|cookie| cookie.split(';').next());
     let cookie = cookie.with_context(|| {
-        format!("the web UI at https://{host}/ui/ rejected the master's own token; this is a bug: \
-                 {login_response}")
+        format!(
+            "the web UI at https://{host}/ui/ rejected the master's own token; this is a bug: \
+                 {login_response}"
+        )
     })?;
     let get = format!(
         "GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"

@@ -75,9 +75,9 @@ impl Printable for JobChanges {
         }
 
         rows.extend(
-            self.missing
-                .iter()
-                .map(|missing| [missing.minion.as_str(), "did not return", "", &missing.reason, ""]),
+            self.missing.iter().map(|missing| {
+                [missing.minion.as_str(), "did not return", "", &missing.reason, ""]
+            }),
         );
 
         // Print the rows of each minion together.

@@ -19,8 +19,14 @@ async fn existing_files_are_not_overwritten() {
 
     // Both commands refuse with exit code 64 (usage error) and leave the file unchanged.
     for (arguments, message) in [
-        (vec!["snapshot", "save", &path], "already exists; choose another file name, or pass --force"),
-        (vec!["debug", "bundle", &path], "already exists; choose another file name for the debug bundle"),
+        (
+            vec!["snapshot", "save", &path],
+            "already exists; choose another file name, or pass --force",
+        ),
+        (
+            vec!["debug", "bundle", &path],
+            "already exists; choose another file name for the debug bundle",
+        ),
     ] {
         saltern(&[&[server.as_str()], arguments.as_slice()].concat())
             .await

@@ -518,7 +518,11 @@ async fn salt_commands_explain_invalid_arguments() {
         ("salt-run jobs.lookup_jid 12", 64, "20 digits"),
         ("salt-run jobs.list_jobs count=many", 64, "invalid argument count=many"),
         ("salt-run jobs.list_jobs 1 2", 64, "does not accept 1, 2"),
-        ("salt-run manage.status tgt=* tgt_type=grain", 64, "supports only tgt_type=glob, not grain"),
+        (
+            "salt-run manage.status tgt=* tgt_type=grain",
+            64,
+            "supports only tgt_type=glob, not grain",
+        ),
         ("salt-run mine.get *", 64, "mine.get is missing the argument fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {

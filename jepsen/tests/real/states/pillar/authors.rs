@@ -20,7 +20,11 @@ pub fn stay_in_their_environment(lab: &PillarLab) -> Result<()> {
     lab.check_output(&push("first"), 0, &["counts only with pillarenv=dev"])?;
     lab.check_target_matches("-I role:db", "minion-1")?;
     lab.check_output("salt-run pillar.show_pillar minion-1 pillarenv=dev", 0, &["taken-over"])?;
-    lab.check_output("saltern doctor --no-local; true", 0, &["the top.sls of dev counts only"])?;
+    lab.check_output(
+        "saltern doctor --no-local; true",
+        0,
+        &["top.sls of environment dev is ignored"],
+    )?;
 
     // Once the top file of `base` assigns `dev` to minion-1, the author's data takes effect.
     lab.push("pillar", &[("top.sls", &format!("{TOP}dev: {{minion-1: [mine]}}"))])?;

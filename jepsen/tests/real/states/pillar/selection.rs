@@ -337,8 +337,8 @@ async fn settings_restore_salts_behaviour_and_the_doctor_warns() -> Result<()> {
 
     lab.push("pillar", &[("web.sls", "team: {{ grains.get('team', 'web') | json }}")])?;
     let warnings = [
-        "pillar_trust_job_pillar is on",
-        "pillar_trust_pillarenv is on",
+        "`pillar_trust_job_pillar` is enabled",
+        "`pillar_trust_pillarenv` is enabled",
         "web.sls:1: 'grains.team' decides",
     ];
     lab.check_output("saltern doctor --no-local; true", 0, &warnings).map(drop)

@@ -249,7 +249,11 @@ fn salt_cp_copies_whole_files(lab: &StateLab) -> anyhow::Result<()> {
         0,
         "True",
     )?;
-    check("truncate -s 17M huge && salt-cp web-1 huge /srv || exit 1", 1, "exceed salt-cp's limit of 16 MiB")
+    check(
+        "truncate -s 17M huge && salt-cp web-1 huge /srv || exit 1",
+        1,
+        "exceed salt-cp's limit of 16 MiB",
+    )
 }
 
 /// Checks that `cp.push` is refused until a quota is set, and then respects the quota, the minion's

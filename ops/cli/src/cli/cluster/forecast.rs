@@ -36,7 +36,11 @@ impl ForecastPage {
             None => ("NO: writes would stop".to_owned(), BAD),
             Some((0, 0)) => ("yes: no pause in writes".to_owned(), TEXT),
             Some((from, to)) => (
-                format!("yes: writes would pause for {} to {} s", format_seconds(from), format_seconds(to)),
+                format!(
+                    "yes: writes would pause for {} to {} s",
+                    format_seconds(from),
+                    format_seconds(to)
+                ),
                 TEXT,
             ),
         };
@@ -203,7 +207,9 @@ mod tests {
     fn verdict_is_printed_before_the_details() {
         let nested = style::strip_colors(&text(&sample_forecast(), Format::Nested));
         assert!(
-            nested.starts_with("lost: m1\nstays available: yes: writes would pause for 4.9 to 5.9 s\nbefore:\n"),
+            nested.starts_with(
+                "lost: m1\nstays available: yes: writes would pause for 4.9 to 5.9 s\nbefore:\n"
+            ),
             "{nested}"
         );
         assert!(nested.contains("one of m2, m3") && nested.contains("80.4 ms"), "{nested}");

@@ -71,8 +71,7 @@ pub(super) async fn remove(
 
     // The number 0 means that no master has this name.
     if master.0 == 0 {
-        let remedy =
-            "if it has already been removed, list the changes made through it with `saltern audit \
+        let remedy = "if it has already been removed, list the changes made through it with `saltern audit \
              --via NUMBER --since DURATION`";
         return Err(CliError::Usage(format!("master {} not found; {remedy}", arguments.master)));
     }
@@ -197,8 +196,11 @@ async fn submit_change(
         }
     }
 
-    Err(CliError::Usage("cannot apply the change because the master list keeps changing; check \
-                         `saltern cluster status` and try again".into()))
+    Err(CliError::Usage(
+        "cannot apply the change because the master list keeps changing; check \
+                         `saltern cluster status` and try again"
+            .into(),
+    ))
 }
 
 /// Sends a membership request, which may be a dry run, to a master.

@@ -70,9 +70,11 @@ pub enum ClusterCommand {
     ///
     /// The remaining masters get a new cluster encryption key. Changes that were made through the
     /// removed master are not undone.
-    #[command(after_help = "Examples:\n  saltern cluster drain m3 && saltern cluster remove m3\n  \
+    #[command(
+        after_help = "Examples:\n  saltern cluster drain m3 && saltern cluster remove m3\n  \
                             saltern cluster remove m3 --since 7d   # m3 was compromised: list the \
-                            changes made through it")]
+                            changes made through it"
+    )]
     Remove {
         /// The master to remove, and the options for the change
         #[command(flatten)]

@@ -169,8 +169,9 @@ fn version(member: &MemberStatus) -> String {
 
 /// Returns the fields that describe the scheduled backups of the master that responded.
 fn backup_fields(backup: &BackupStatus) -> Value {
-    let age =
-        backup.age_seconds.map_or_else(|| "no backup yet".to_owned(), |age| human_millis(age.saturating_mul(1_000)));
+    let age = backup
+        .age_seconds
+        .map_or_else(|| "no backup yet".to_owned(), |age| human_millis(age.saturating_mul(1_000)));
     let last_attempt = match &backup.failure {
         Some(cause) => format!("FAILED: {cause}"),
         None => "done".to_owned(),

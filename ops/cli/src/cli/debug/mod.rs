@@ -77,7 +77,10 @@ pub async fn run(
     let stamp = LogicalTime::from_unix_micros(now).to_string().replace([':', '.'], "-");
     let file = file.unwrap_or_else(|| PathBuf::from(format!("saltern-debug-{stamp}.tar")));
     if file.exists() {
-        let message = format!("{} already exists; choose another file name for the debug bundle", file.display());
+        let message = format!(
+            "{} already exists; choose another file name for the debug bundle",
+            file.display()
+        );
         return Err(CliError::Usage(message));
     }
 

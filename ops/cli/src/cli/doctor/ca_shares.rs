@@ -8,10 +8,11 @@ use saltern_wire::api::member::WrongDealer;
 ///
 /// No other master can verify such a report, so the remedy names both as suspects.
 pub fn judge_dealer(WrongDealer { dealer, witness }: &WrongDealer) -> Finding {
-    let text = format!("it dealt a wrong part of the CA's key, as {witness} reports");
+    let text = format!("{witness} reports that {dealer} sent it an invalid share of the CA key");
     let remedy = format!(
-        "{dealer} or {witness} is faulty or hostile: remove {dealer} with `saltern cluster \
-         remove`, or {witness} if it reports several masters (runbook: certificate)"
+        "either {dealer} or {witness} is faulty or compromised; run `saltern cluster remove \
+         {dealer}`, or remove {witness} instead if it reports several masters; see \
+         runbook/certificate.md in the documentation"
     );
     Finding::error("certificates", dealer, text, remedy)
 }

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 /// The maximum number of hosts named in one finding.
 const NAMES_MAX: usize = 5;
 
-const REMEDY: &str = "until then, transfers over long or lossy links may be many times slower; \
-                      to accept that, set `tcp_congestion: system` there";
+const REMEDY: &str = "until this is fixed, transfers over long-distance or lossy links may be \
+                      much slower; to keep the system's congestion control instead, set \
+                      `tcp_congestion: system` on these hosts";
 
 /// Returns one warning for each distinct error with which a kernel refused the configured TCP
 /// congestion control, naming the affected hosts.

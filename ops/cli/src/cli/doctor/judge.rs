@@ -3,11 +3,13 @@
 //! A finding states the measured value, the limit if there is one, and the recommended fix.
 
 use super::Finding;
+use crate::output::plural;
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::profile::{Profile, ProfileChoice};
-use saltern_wire::time::latency;
+use saltern_wire::time::{human, latency};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The replication lag, in log entries, above which a master gets a warning. A cluster under load
 /// commits this many entries in a few seconds.
@@ -47,6 +49,10 @@ const CLOCK_ERROR_S: u64 = 60;
 
 /// The remaining validity of a certificate, in days, below which a warning is given.
 const CERTIFICATE_WARNING_DAYS: i64 = 30;
+
+/// The remaining validity, in days, above which a certificate is reported as not expiring. X.509
+/// has no such value, so the cluster's CA issues certificates that are valid until the year 9999.
+const CERTIFICATE_UNLIMITED_DAYS: i64 = 1_000 * 365;
 
 /// The age, in seconds, above which the newest scheduled backup gets a warning. Scheduled backups
 /// run at least daily.
@@ -93,8 +99,9 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     }
 
     let remedy = format!(
-        "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its \
-         reserve lasts, else on the host"
+        "free disk space on the minion, or make its directory writable; `saltern run {id} cmd.run \
+         …` works until its reserved space is used up, and after that you have to log in to the \
+         host"
     );
     minion.storage_error.as_ref().map(|error| Finding::error("minions", id, error, remedy))
 }
@@ -113,12 +120,12 @@ pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
     };
 
     let text = format!(
-        "cannot reach the master's fan-out ({error}); \
-         every job goes through the session instead, which is slower in a large fleet"
+        "cannot reach the master's publish port ({error}); jobs still arrive, but are sent to \
+         each minion separately, which is slower in a large fleet"
     );
-    let remedy = "let the masters' publish_port through, or set `publish_port` on the minions to \
-                  the forwarded port; `saltern minion list` names the minions, \
-                  and the runbook proxy.md has the details";
+    let remedy = "open the masters' `publish_port` in the firewall, or set `publish_port` on the \
+                  minions to the forwarded port; `saltern minion list` shows the affected \
+                  minions; see how-to/nat-and-load-balancers.md in the documentation";
     Some(Finding::warning("minions", &subject, text, remedy))
 }
 
@@ -156,8 +163,9 @@ fn judge_profile(status: &ClusterStatus) -> Option<Finding> {
     }
 
     let text = format!(
-        "the cluster slowed itself from the profile lan to {profile}, so a failover takes longer. \
-         It measured high latency between its masters, which distance or CPU load can cause"
+        "the cluster switched from the timing profile lan to {profile}, so a failover takes \
+         longer; it measured high latency between the masters, which distance or CPU load can \
+         cause"
     );
     let remedy = format!(
         "if the masters were overloaded, undo this with `saltern config set profile auto`; \
@@ -170,16 +178,18 @@ fn judge_profile(status: &ClusterStatus) -> Option<Finding> {
 /// a cluster with a single voter, where it is a warning.
 fn judge_quorum(status: &ClusterStatus) -> Finding {
     let voters = status.members.iter().filter(|member| is_voter(member)).count();
+    let voter_count = plural(voters, "voter");
     let text = format!(
-        "quorum {}, failure tolerance {}, {voters} voters, leader {}",
+        "quorum {}, failure tolerance {}, {voter_count}, leader {}",
         if status.quorum { "yes" } else { "NO" },
         status.failure_tolerance,
         status.leader.as_deref().unwrap_or("none")
     );
 
     if !status.quorum {
-        let remedy =
-            "bring masters back; where they are lost for ever: saltern-master recover plan";
+        let remedy = "the cluster rejects writes until a majority of the voters is running; restart the \
+             failed masters, or run `saltern-master recover plan` if they are permanently lost; \
+             see runbook/quorum-lost.md in the documentation";
         return Finding::error("quorum", "cluster", text, remedy);
     }
 
@@ -188,13 +198,16 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
             "quorum",
             "cluster",
             text,
-            "one master survives no failure: join two more",
+            "a cluster with one voter cannot survive its failure; add two more masters; see \
+             how-to/manage-masters.md in the documentation",
         ),
         (0, _) => Finding::error(
             "quorum",
             "cluster",
             text,
-            "the next loss stops all writes: bring the missing voters back",
+            "if one more voter fails, the cluster stops accepting writes; restart the failed \
+             masters, or add masters until there are three voters; see runbook/master-died.md in \
+             the documentation",
         ),
         _ => Finding::ok("quorum", "cluster", text),
     }
@@ -209,30 +222,37 @@ fn is_voter(member: &MemberStatus) -> bool {
 fn judge_member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
-        let text = format!("it no longer takes part: {cause}");
+        let text = format!(
+            "the master is quarantined and no longer takes part in the cluster: \
+                            {cause}"
+        );
         return Finding::error(
             "members",
             name,
             text,
-            format!("join it anew under a fresh number: saltern-master rejoin on {name}"),
+            format!(
+                "run `saltern-master rejoin` on {name}, then start the master; see \
+                     runbook/master-died.md in the documentation"
+            ),
         );
     }
 
     if !member.reachable {
         let remedy = format!(
-            "look at it: systemctl status saltern-master on {name}, then the network to it"
+            "run `systemctl status saltern-master` on {name}, then check the network to it; see \
+             runbook/master-died.md in the documentation"
         );
-        return Finding::error("members", name, "it does not answer", remedy);
+        return Finding::error("members", name, "the master is not responding", remedy);
     }
 
     match member.lag {
         Some(lag) if lag > LAG_WARNING => {
-            let remedy =
-                "it catches up by itself, unless its disk or link is too slow for the load";
+            let remedy = "the master catches up automatically; if the lag keeps growing, check its disk \
+                 and network";
             Finding::warning(
                 "members",
                 name,
-                format!("{} that lacks {lag} entries", member.role),
+                format!("{}, {lag} log entries behind the leader", member.role),
                 remedy,
             )
         }
@@ -245,27 +265,33 @@ fn judge_member(member: &MemberStatus) -> Finding {
 fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
     let name = &member.name;
     let files = member.files.as_ref()?;
-    let text = format!("it {files}");
+    let text = format!("the master {files}");
     Some(if files.lost > 0 {
         Finding::error(
             "revisions",
             name,
             text,
-            "bring back a master that has them, or push the same files again",
+            "no reachable master has these files; start a master that has them, or run `saltern \
+             files push` with the same files; see runbook/files-lag.md in the documentation",
         )
     } else if files.error.is_some() {
         Finding::error(
             "revisions",
             name,
             text,
-            format!("mend that on {name}; it then catches up by itself"),
+            format!(
+                "fix this error on {name}, which then fetches the missing files \
+                     automatically; see runbook/files-lag.md in the documentation"
+            ),
         )
     } else if files.missing > 0 {
         Finding::warning(
             "revisions",
             name,
             text,
-            "it fetches them by itself; meanwhile its minions ask other masters",
+            "no action is needed: the master is fetching the files, and its minions get them from \
+             other masters meanwhile; if this persists, see runbook/files-lag.md in the \
+             documentation",
         )
     } else {
         Finding::ok("revisions", name, text)
@@ -275,7 +301,8 @@ fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
 /// Returns an error finding for each problem that a master has with the sources of its state and
 /// pillar files, such as directories and Git remotes.
 fn judge_sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
-    let remedy = "mend that; until then the former revision is served";
+    let remedy = "fix the source, then run `saltern files update`; until then, minions get the \
+                  previous revision";
     let problems = member.files.iter().flat_map(|files| &files.problems);
     problems.map(move |problem| Finding::error("sources", &member.name, problem.clone(), remedy))
 }
@@ -307,10 +334,16 @@ fn judge_versions(status: &ClusterStatus, own_version: &str) -> Finding {
             "versions",
             "cluster",
             text,
-            "finish the upgrade: new features wait for the last master",
+            "upgrade the remaining masters, because new features stay disabled until all of them \
+             are upgraded; see runbook/upgrade.md in the documentation",
         )
     } else if masters_by_version.keys().next().is_some_and(|version| *version != own_version) {
-        Finding::warning("versions", "cluster", text, "install the same version of this program")
+        Finding::warning(
+            "versions",
+            "cluster",
+            text,
+            "install the version of `saltern` that the masters run",
+        )
     } else {
         Finding::ok("versions", "cluster", text)
     }
@@ -330,19 +363,21 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
         return Finding::warning(
             "round_trips",
             "cluster",
-            "the master does not report its timing",
-            "upgrade it",
+            "the master does not report its timing profile, so latency was not checked",
+            "upgrade the master; see runbook/upgrade.md in the documentation",
         );
     };
 
     let slowest_link = worst.map_or_else(
-        || "nothing measured yet".to_owned(),
-        |(us, name)| format!("p99 from {answered_by} at most {} (to {name})", latency(us, 2)),
+        || "no latency measured yet".to_owned(),
+        |(us, name)| {
+            format!("the highest p99 latency from {answered_by} is {} (to {name})", latency(us, 2))
+        },
     );
     let text = format!("{slowest_link}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
     if let Some(latency_warning) = &timing.latency_warning {
-        let remedy = "relieve the masters or their network, or let the cluster choose: \
-                      saltern config set profile auto";
+        let remedy = "check the masters' CPU load and the network between them, or let the \
+                      cluster choose its timing with `saltern config set profile auto`";
         return Finding::error(
             "round_trips",
             "cluster",
@@ -356,13 +391,16 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     } else {
         // Some masters still run with another profile. They restart one at a time to adopt the new
         // one.
-        let text =
-            format!("{text}; another timing runs on {}", timing.mismatched_masters.join(", "));
+        let text = format!(
+            "{text}; a different timing profile is still in use on {}",
+            timing.mismatched_masters.join(", ")
+        );
         Finding::warning(
             "round_trips",
             "cluster",
             text,
-            "each starts anew in its turn; where one does not, restart it",
+            "the masters restart one at a time to switch profile; if one does not, run `systemctl \
+             restart saltern-master` on it",
         )
     }
 }
@@ -372,8 +410,10 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
 fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
-        let remedy =
-            format!("fix the cause, or set `backup_dir` on {answered_by} to another directory");
+        let remedy = format!(
+            "fix the cause, or set `backup_dir` on {answered_by} to another directory; \
+                     see how-to/backup.md in the documentation"
+        );
         return Some(Finding::error(
             "backups",
             answered_by,
@@ -384,24 +424,29 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
 
     Some(match backup.age_seconds {
         Some(age) if age > BACKUP_OLD_S => {
-            let text = format!("the newest backup is {} h old", age / 3_600);
+            let text = format!("the newest backup is {} old", human(Duration::from_secs(age)));
             Finding::warning(
                 "backups",
                 answered_by,
                 text,
-                format!("look at {} and at the log of {answered_by}", backup.dir),
+                format!(
+                    "check the directory {} and the log of {answered_by}; see \
+                         how-to/backup.md in the documentation",
+                    backup.dir
+                ),
             )
         }
         Some(age) => Finding::ok(
             "backups",
             answered_by,
-            format!("{} kept, the newest {} min old", backup.kept, age / 60),
+            format!("{} kept, the newest is {} old", backup.kept, human(Duration::from_secs(age))),
         ),
         None => Finding::warning(
             "backups",
             answered_by,
-            "none is made yet",
-            "wait for the first, or saltern snapshot save FILE",
+            "no scheduled backup has been made yet",
+            "wait for the first scheduled backup, or make one now with `saltern snapshot save \
+             FILE`",
         ),
     })
 }
@@ -426,11 +471,12 @@ pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
             Finding::ok("ports", &master.name, format!("open: {}", open.join(" ")))
         } else {
             let remedy =
-                "let 4505, 4506, 4510 and 4511 through, and see that saltern-master runs there";
+                "check that saltern-master is running on that master, and that the firewall \
+                 allows these ports; see runbook/master-died.md in the documentation";
             Finding::error(
                 "ports",
                 &master.name,
-                format!("not reached from here: {}", closed.join(", ")),
+                format!("unreachable from this machine: {}", closed.join(", ")),
                 remedy,
             )
         });
@@ -453,10 +499,16 @@ pub fn judge_outside(probes: &[MasterProbe], server: &str) -> Option<Finding> {
 
     is_outside.then(|| {
         let text = format!(
-            "the cluster answers at {server}, but the masters' own addresses are not reachable \
-             from here, so their ports, certificates and clocks were not checked"
+            "the cluster responds at {server}, but the masters' own addresses are not reachable \
+             from this machine, so their ports, certificates and clocks were not checked"
         );
-        Finding::warning("ports", "cluster", text, "run `saltern doctor` on a master to check them")
+        Finding::warning(
+            "ports",
+            "cluster",
+            text,
+            "run `saltern doctor` on a master to check the masters' ports, \
+                                 certificates and clocks",
+        )
     })
 }
 
@@ -466,39 +518,47 @@ fn judge_certificate(master: &MasterProbe) -> Option<Finding> {
     let name = &master.name;
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
-            let remedy = "it is not a master of this cluster, or was bootstrapped anew: \
-                          saltern cluster remove, then join it again";
+            let remedy = format!(
+                "the master belongs to another cluster or was initialised again; run \
+                          `saltern cluster remove {name}`, then join it again; see \
+                          runbook/certificate.md in the documentation"
+            );
             Finding::error(
                 "certificates",
                 name,
-                format!("its certificate is not trusted: {cause}"),
+                format!("the master's certificate is not trusted: {cause}"),
                 remedy,
             )
         }
 
         // `days` is the time until the certificate expires, and is negative if it has expired.
         Ok(days) if *days < CERTIFICATE_WARNING_DAYS => {
-            let remedy = "give it a new certificate: see the runbook on certificates";
+            let remedy = "check this machine's clock; if it is correct, remove the master and \
+                          join it again to get a new certificate; see runbook/certificate.md in \
+                          the documentation";
             if *days < 0 {
                 Finding::error(
                     "certificates",
                     name,
-                    format!("its certificate ended {} days ago", -days),
+                    format!("the master's certificate expired {} ago", plural(-days, "day")),
                     remedy,
                 )
             } else {
                 Finding::warning(
                     "certificates",
                     name,
-                    format!("its certificate ends in {days} days"),
+                    format!("the master's certificate expires in {}", plural(*days, "day")),
                     remedy,
                 )
             }
         }
+        Ok(days) if *days > CERTIFICATE_UNLIMITED_DAYS => {
+            Finding::ok("certificates", name, "signed by the cluster's CA, does not expire")
+        }
         Ok(days) => Finding::ok(
             "certificates",
             name,
-            format!("signed by the cluster's CA, ends in {days} days"),
+            format!("signed by the cluster's CA, expires in {}", plural(*days, "day")),
         ),
     })
 }
@@ -508,12 +568,12 @@ fn judge_certificate(master: &MasterProbe) -> Option<Finding> {
 fn judge_clock(master: &MasterProbe) -> Option<Finding> {
     let ahead = master.clock_ahead_s?;
     let text = match ahead {
-        0 => "the same as here".to_owned(),
-        1.. => format!("{ahead} s ahead of this machine's"),
-        _ => format!("{} s behind this machine's", -ahead),
+        0 => "matches this machine's clock".to_owned(),
+        1.. => format!("{ahead} s ahead of this machine's clock"),
+        _ => format!("{} s behind this machine's clock", -ahead),
     };
-    let remedy = "let chrony or systemd-timesyncd set both clocks; \
-                  a single wrong clock does not change cluster time";
+    let remedy = "synchronise the clocks of this machine and the master with chrony or \
+                  systemd-timesyncd; a single wrong clock does not affect the cluster's time";
     Some(match ahead.unsigned_abs() {
         0..=CLOCK_WARNING_S => Finding::ok("clock", &master.name, text),
         apart if apart <= CLOCK_ERROR_S => Finding::warning("clock", &master.name, text, remedy),
@@ -527,15 +587,13 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
     let here = "this machine";
     let mut findings = Vec::new();
     match local.clock_synced {
-        Some(true) => {
-            findings.push(Finding::ok("clock", here, "the system says that it is synchronised"))
-        }
+        Some(true) => findings.push(Finding::ok("clock", here, "the system clock is synchronised")),
         Some(false) => {
-            let remedy = "start chrony or systemd-timesyncd";
+            let remedy = "start chrony or systemd-timesyncd to synchronise the clock";
             findings.push(Finding::warning(
                 "clock",
                 here,
-                "the system says that its clock is not synchronised",
+                "the system clock is not synchronised",
                 remedy,
             ));
         }
@@ -546,10 +604,13 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
         .extend(local.sync_us.as_ref().map(|measured| judge_sync_latency(&local.dir, measured)));
     if let Some((free, total)) = local.space.filter(|(_, total)| *total > 0) {
         let percent = free.saturating_mul(100) / total;
-        let text =
-            format!("{percent} % of the disk of {} are free ({} MiB)", local.dir, free / (1 << 20));
-        let remedy =
-            "free some, or lower keep_jobs_seconds: saltern config set keep_jobs_seconds 3600";
+        let text = format!(
+            "the disk that holds {} has {percent}% free space ({} MiB)",
+            local.dir,
+            free / (1 << 20)
+        );
+        let remedy = "free disk space, or keep jobs for less time with `saltern config set \
+             keep_jobs_seconds 3600`; see runbook/disk-full.md in the documentation";
         findings.push(match percent {
             0..FREE_ERROR_PERCENT => Finding::error("disk", here, text, remedy),
             FREE_ERROR_PERCENT..FREE_WARNING_PERCENT => {
@@ -563,9 +624,9 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
     let needed = DESCRIPTORS_BASE + DESCRIPTORS_PER_MINION * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
-            "saltern-master (process {process}) may open {files_max} files; \
-             it needs {needed} if all {} minions come to it",
-            status.minions_accepted
+            "saltern-master (process {process}) has a limit of {files_max} open files; it needs \
+             {needed} to serve {} on its own",
+            plural(status.minions_accepted, "minion")
         );
 
         findings.push(if *files_max < needed {
@@ -573,7 +634,7 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
                 "limits",
                 here,
                 text,
-                "raise LimitNOFILE of saltern-master.service, then restart it",
+                "raise LimitNOFILE in saltern-master.service, then restart the master",
             )
         } else {
             Finding::ok("limits", here, text)
@@ -591,8 +652,9 @@ fn judge_sync_latency(dir: &str, measured: &Result<(u64, u64), String>) -> Findi
         Err(cause) => Finding::warning(
             "disk",
             here,
-            format!("no sync was measured in {dir}: {cause}"),
-            "run it on a master, as its user, or give --data-dir",
+            format!("cannot measure the write latency in {dir}: {cause}"),
+            "run `saltern doctor` on a master as the master's user, pass its data directory with \
+             --data-dir, or skip this check with --no-local",
         ),
         Ok((p50, p99)) => {
             let text = format!(
@@ -600,8 +662,8 @@ fn judge_sync_latency(dir: &str, measured: &Result<(u64, u64), String>) -> Findi
                 latency(*p50, 2),
                 latency(*p99, 2)
             );
-            let remedy =
-                "give the log a disk of its own with power-loss protection, or fewer neighbours";
+            let remedy = "slow disk writes delay every change in the cluster; move the data directory to a \
+                 dedicated disk with power-loss protection, or reduce other load on this disk";
             match *p99 {
                 0..SYNC_WARNING_US => Finding::ok("disk", here, text),
                 SYNC_WARNING_US..SYNC_ERROR_US => Finding::warning("disk", here, text, remedy),
@@ -696,7 +758,7 @@ mod tests {
             &judged(|s| s["members"][1]["reachable"] = json!(false)),
             "members",
             Verdict::Error,
-            "does not answer",
+            "is not responding",
         );
 
         assert_finding(
@@ -710,7 +772,7 @@ mod tests {
             &judged(|s| s["members"][2]["lag"] = json!(20_000)),
             "members",
             Verdict::Warning,
-            "lacks 20000",
+            "20000 log entries behind",
         );
 
         assert_finding(
@@ -742,13 +804,13 @@ mod tests {
         let old_backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
         };
-        assert_finding(&judged(old_backup), "backups", Verdict::Warning, "277 h old");
+        assert_finding(&judged(old_backup), "backups", Verdict::Warning, "11.5 days old");
 
         let single_master = |s: &mut serde_json::Value| {
             s["members"] = json!([member_of("m1", "leader")]);
             s["failure_tolerance"] = json!(0);
         };
-        assert_finding(&judged(single_master), "quorum", Verdict::Warning, "1 voters");
+        assert_finding(&judged(single_master), "quorum", Verdict::Warning, "1 voter,");
     }
 
     #[test]
@@ -763,7 +825,7 @@ mod tests {
             &slowed,
             "profile",
             Verdict::Warning,
-            "slowed itself from the profile lan to geo",
+            "switched from the timing profile lan to geo",
         );
         assert_finding(&slowed, "profile", Verdict::Warning, "CPU load");
         assert!(
@@ -783,7 +845,7 @@ mod tests {
         let master = |change: fn(&mut MasterProbe)| {
             let mut probe = MasterProbe {
                 name: "m2".into(),
-                ports: vec![("fan-out", "m:4505".into(), None)],
+                ports: vec![("publish", "m:4505".into(), None)],
                 certificate: Some(Ok(900)),
                 clock_ahead_s: Some(-1),
             };
@@ -793,6 +855,13 @@ mod tests {
         };
 
         assert_eq!(faults(&master(|_| {})), []);
+
+        let unlimited = master(|m| m.certificate = Some(Ok(2_912_082)));
+        assert!(
+            unlimited.iter().any(|finding| finding.text.ends_with("does not expire")),
+            "{unlimited:?}"
+        );
+
         assert_finding(
             &master(|m| m.ports[0].2 = Some("refused".into())),
             "ports",
@@ -811,7 +880,7 @@ mod tests {
             &master(|m| m.certificate = Some(Ok(-3))),
             "certificates",
             Verdict::Error,
-            "ended 3 days ago",
+            "expired 3 days ago",
         );
 
         assert_finding(
@@ -880,13 +949,13 @@ mod tests {
             &local(|l| l.space = Some((10 << 30, 100 << 30))),
             "disk",
             Verdict::Warning,
-            "10 %",
+            "10% free",
         );
         assert_finding(
             &local(|l| l.space = Some((1 << 30, 100 << 30))),
             "disk",
             Verdict::Error,
-            "1 %",
+            "has 1% free",
         );
 
         assert_finding(

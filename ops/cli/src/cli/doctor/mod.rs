@@ -18,7 +18,7 @@ mod probe;
 use super::{CliError, GlobalOptions};
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{Printable, Screen, document};
+use crate::output::{Printable, Screen, document, plural};
 use saltern_wire::Value;
 use saltern_wire::io::Entropy;
 use schemars::JsonSchema;
@@ -31,13 +31,14 @@ use judge::{judge_cluster, judge_local, judge_probes};
 /// The arguments of `saltern doctor`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "Example:\n  saltern doctor -o table\n\n\
-                        Exit codes: 0 nothing is wrong, 1 something is, \
-                        69 no master is reachable")]
+                        Exit codes:\n  0   no check found an error (there may be warnings)\n  1   \
+                        at least one check found an error\n  69  no master is reachable")]
 pub struct DoctorArguments {
-    /// The data directory of this machine's master, in which the fsync latency is measured
+    /// The data directory of the master on this machine, whose disk is checked for free space and
+    /// write latency
     #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
     data_dir: PathBuf,
-    /// Skip the checks of this machine
+    /// Skip the checks of this machine's clock, disk and open-file limits
     #[arg(long)]
     no_local: bool,
 }
@@ -142,11 +143,10 @@ pub async fn run(
     screen.show(&Findings(findings))?;
 
     if errors > 0 {
-        screen.error(&if errors == 1 {
-            "1 thing is wrong".into()
-        } else {
-            format!("{errors} things are wrong")
-        })?;
+        screen.error(&format!(
+            "doctor found {}; see the lines marked ERROR",
+            plural(errors, "problem")
+        ))?;
     }
     Ok(u8::from(errors > 0))
 }
@@ -161,7 +161,7 @@ pub(super) async fn examine(
     entropy: Arc<dyn Entropy>,
     screen: &mut Screen,
 ) -> Result<Vec<Finding>, CliError> {
-    screen.progress("asking the masters how they are …")?;
+    screen.progress("fetching the cluster status …")?;
     let mut client = global.client(entropy)?;
     let response = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
     let status = response.value;
@@ -186,7 +186,7 @@ pub(super) async fn examine(
         findings.extend(pillar::judge_pillar(&report.value, &report.master));
     }
 
-    screen.progress("reaching every port of every master …")?;
+    screen.progress("checking the ports of every master …")?;
     let probes = probe::probe_masters(&status).await;
     match judge::judge_outside(&probes, &client.server()) {
         Some(finding) => findings.push(finding),
@@ -194,7 +194,7 @@ pub(super) async fn examine(
     }
 
     if !arguments.no_local {
-        screen.progress("measuring this machine …")?;
+        screen.progress("checking this machine …")?;
         let local = probe::measure_this_machine(&arguments.data_dir).await;
         findings.extend(judge_local(&local, &status));
     }

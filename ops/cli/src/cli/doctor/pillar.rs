@@ -2,6 +2,7 @@
 //! uses neither gets no findings.
 
 use super::Finding;
+use crate::output::plural;
 use saltern_wire::pillar::PillarReport;
 
 const CHECK: &str = "pillar";
@@ -23,75 +24,92 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
 
     // Report whether the pillar renders for every minion.
     let broken = |error: &String| {
-        Finding::error(CHECK, master, error, "mend it: no state run starts without its pillar")
+        Finding::error(
+            CHECK,
+            master,
+            error,
+            "fix this pillar error, because the affected minions cannot run \
+                                 states until their pillar renders; check the result with \
+                                 `saltern pillar show MINION`",
+        )
     };
     let mut findings: Vec<Finding> = errors.iter().map(broken).collect();
     if *skipped > 0 {
-        let text = format!("tried for {rendered} of {} minions", rendered + skipped);
+        let text = format!(
+            "the pillar check timed out after rendering {rendered} of {}",
+            plural(rendered + skipped, "minion")
+        );
         findings.push(Finding::warning(
             CHECK,
             master,
             text,
-            "run the doctor again: what was rendered is cached",
+            "run `saltern doctor` again to check more minions; pillars that were already rendered \
+             are cached",
         ));
     } else if errors.is_empty() && *rendered > 0 {
-        findings.push(Finding::ok(CHECK, master, format!("renders for all {rendered} minions")));
+        findings.push(Finding::ok(
+            CHECK,
+            master,
+            format!("the pillar renders without errors for {}", plural(*rendered, "minion")),
+        ));
     }
 
     // Every master must render the same pillar for a minion.
     for other_master in differing {
         let text = format!(
-            "its settings differ from those of {master}, so a minion's pillar depends on its \
-             master"
+            "this master's pillar settings differ from those of {master}, so a minion's pillar \
+             depends on which master it is connected to"
         );
 
         findings.push(Finding::error(
             CHECK,
             other_master,
             text,
-            "give all masters the same keys for pillar in master.yaml",
+            "use the same pillar settings in master.yaml on every master",
         ));
     }
 
     // Warn about environments whose top file is not merged with that of `base`.
     for environment in unmerged {
         let text = format!(
-            "the top.sls of {environment} counts only with pillarenv={environment} of an admin"
+            "the pillar top.sls of environment {environment} is ignored unless an admin passes \
+             pillarenv={environment}"
         );
-        let remedy = "name the environment in the top.sls of base, or set `pillar_merge_top_files: \
-                      true` on all masters";
+        let remedy = "list the environment in the pillar top.sls of base, or set \
+                      `pillar_merge_top_files: true` on all masters";
         findings.push(Finding::warning(CHECK, "cluster", text, remedy));
     }
 
     // Warn about settings and targets that can expose private pillar data.
     if *trusts_job_pillar {
-        let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other \
-                    minions with pillar=";
+        let text = "`pillar_trust_job_pillar` is enabled, so an operator can read the pillar of \
+                    other minions by passing pillar=";
         findings.push(Finding::warning(
             CHECK,
             master,
             text,
-            "remove that key from master.yaml on all masters",
+            "remove `pillar_trust_job_pillar` from master.yaml on all masters",
         ));
     }
 
     if *trusts_pillarenv {
-        let text = "pillar_trust_pillarenv is on, so a minion can choose any environment's top.sls \
-                    with pillarenv";
+        let text = "`pillar_trust_pillarenv` is enabled, so a minion can select the top.sls of \
+                    any environment with pillarenv";
         findings.push(Finding::warning(
             CHECK,
             master,
             text,
-            "remove that key from master.yaml on all masters",
+            "remove `pillar_trust_pillarenv` from master.yaml on all masters",
         ));
     }
 
     for location in exposed {
-        let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";
+        let remedy = "if this pillar is confidential, target it by minion id or by label \
+                      (G@labels:NAME:VALUE), which minions cannot forge";
         findings.push(Finding::warning(
             CHECK,
             "cluster",
-            format!("{location}, and a minion can invent grains"),
+            format!("{location}, but a minion can forge its grains"),
             remedy,
         ));
     }
@@ -99,7 +117,8 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
     // Warn about secrets that a master which was since removed may know.
     if !old_secrets.is_empty() {
         let text = format!(
-            "older than the state secret, so known to any master removed since: {}",
+            "these secrets are older than the cluster encryption key, so any master that was \
+             removed since may know them: {}",
             old_secrets.join(", ")
         );
 
@@ -107,7 +126,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "secrets",
             "cluster",
             text,
-            "give them new values: saltern secret set NAME",
+            "give each of these secrets a new value with `saltern secret set NAME`",
         ));
     }
 

@@ -43,7 +43,7 @@ pub async fn probe_masters(status: &ClusterStatus) -> Vec<MasterProbe> {
 async fn probe_master(member: &MemberStatus, ca: Fingerprint) -> MasterProbe {
     let endpoints = &member.endpoints;
     let named = [
-        ("fan-out", &endpoints.fanout),
+        ("publish", &endpoints.fanout),
         ("sessions", &endpoints.session),
         ("masters", &endpoints.mesh),
         ("API", &endpoints.api),
@@ -68,7 +68,7 @@ async fn connect_error(address: &Address) -> Option<String> {
     match timeout(PROBE_TIMEOUT, TcpStream::connect((address.host(), address.port()))).await {
         Ok(Ok(_)) => None,
         Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("silent for {} s", PROBE_TIMEOUT.as_secs())),
+        Err(_) => Some(format!("timed out after {} s", PROBE_TIMEOUT.as_secs())),
     }
 }
 
@@ -107,7 +107,8 @@ async fn probe_certificate_and_clock(
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         Some(parsed.validity().not_after.timestamp())
     });
-    let expires = expires.ok_or_else(|| HandshakeFailure::Untrusted("it cannot be read".into()))?;
+    let expires = expires
+        .ok_or_else(|| HandshakeFailure::Untrusted("cannot parse the certificate".into()))?;
 
     Ok((
         (expires - now) / 86_400,
@@ -163,8 +164,11 @@ pub async fn measure_this_machine(dir: &Path) -> LocalMeasurements {
         (measure_sync_latency(&path), space, files_max())
     });
 
-    let (sync_us, space, files_max) =
-        measured.await.unwrap_or((Err("it was given up".into()), None, BTreeMap::new()));
+    let (sync_us, space, files_max) = measured.await.unwrap_or((
+        Err("the measurement did not finish".into()),
+        None,
+        BTreeMap::new(),
+    ));
     LocalMeasurements {
         dir: dir.display().to_string(),
         sync_us: Some(sync_us),

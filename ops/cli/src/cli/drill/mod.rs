@@ -138,7 +138,8 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     given.or_else(|| from_home().map(|state| state.join("saltern/drills"))).ok_or_else(|| {
         CliError::Usage(
             "cannot choose a directory for drill reports because HOME is not set; pass --reports \
-             DIR".into(),
+             DIR"
+            .into(),
         )
     })
 }

@@ -179,8 +179,11 @@ impl LiveStatus {
 
         let attached =
             self.masters_by_minion.values().filter(|masters| !masters.is_empty()).count();
-        let _ =
-            write!(line, " · {attached} of {} connected", plural(self.masters_by_minion.len(), "minion"));
+        let _ = write!(
+            line,
+            " · {attached} of {} connected",
+            plural(self.masters_by_minion.len(), "minion")
+        );
         if !self.silent.is_empty() {
             let _ = write!(
                 line,

@@ -2,7 +2,7 @@
 
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
-use crate::output::{plural, Printable, document};
+use crate::output::{Printable, document, plural};
 use saltern_drill::judge::Verdict;
 use saltern_drill::plan::Plan;
 use saltern_drill::report::Report;
@@ -66,12 +66,8 @@ impl Planned {
         let plan = &self.plan;
         let scenario = &self.scenario;
         let head = |text: &str| style::paint(HEAD, text);
-        let mut out = format!(
-            "{} ({}) on cluster {}\n",
-            head(&scenario.title),
-            scenario.id,
-            self.cluster
-        );
+        let mut out =
+            format!("{} ({}) on cluster {}\n", head(&scenario.title), scenario.id, self.cluster);
 
         let mut add_line = |label: &str, content: String| {
             // Writing to a `String` cannot fail.
@@ -108,7 +104,10 @@ impl Planned {
             None => {}
             Some((None, moved)) => add_line(
                 "forecast",
-                format!("writes stop until the masters are back; {} will move", plural(moved, "minion")),
+                format!(
+                    "writes stop until the masters are back; {} will move",
+                    plural(moved, "minion")
+                ),
             ),
             Some((Some((from, to)), moved)) => {
                 add_line(
@@ -116,7 +115,9 @@ impl Planned {
                     format!(
                         "writes pause for {} to {}; {} will move",
                         human_millis(from),
-                        human_millis(to), plural(moved, "minion")),
+                        human_millis(to),
+                        plural(moved, "minion")
+                    ),
                 );
             }
         }
@@ -264,7 +265,11 @@ impl Printable for DrillReportOutput {
             "checked",
             &format!(
                 "{} against {}, {} with {} of {} ({} never ran)",
-                plural(counts.writes, "write"), plural(counts.reads, "confirmed read"), plural(counts.jobs, "job"), counts.returned, plural(counts.returns_due, "return"),
+                plural(counts.writes, "write"),
+                plural(counts.reads, "confirmed read"),
+                plural(counts.jobs, "job"),
+                counts.returned,
+                plural(counts.returns_due, "return"),
                 counts.not_run
             ),
         );

@@ -109,8 +109,10 @@ pub(super) async fn run(
 
     screen.note(page.text().trim_end())?;
     if !prepared.plan.refused.is_empty() {
-        screen.error("the drill was not started because a safety check failed; see the NOT \
-                      ALLOWED lines above")?;
+        screen.error(
+            "the drill was not started because a safety check failed; see the NOT \
+                      ALLOWED lines above",
+        )?;
         return Ok(EXIT_GUARDRAIL);
     }
 
@@ -275,8 +277,10 @@ fn confirm_cluster_id(
             typed.trim()
         }
         None => {
-            let message = format!("cannot ask for confirmation because stdin is not a terminal; to \
-                                 run the drill, pass --confirm {cluster}");
+            let message = format!(
+                "cannot ask for confirmation because stdin is not a terminal; to \
+                                 run the drill, pass --confirm {cluster}"
+            );
             return Err(CliError::Usage(message));
         }
     };
@@ -285,9 +289,11 @@ fn confirm_cluster_id(
         return Ok(());
     }
 
-    Err(CliError::Usage(format!("the drill was not started because {given:?} does not match the \
+    Err(CliError::Usage(format!(
+        "the drill was not started because {given:?} does not match the \
                                  cluster id {cluster}; check that this is the right cluster, and \
-                                 enter at least {CONFIRM_DIGITS_MIN} digits of its id")))
+                                 enter at least {CONFIRM_DIGITS_MIN} digits of its id"
+    )))
 }
 
 /// Runs a prepared drill (a fault injection test), judges its outcome, and stores and prints the
@@ -389,8 +395,10 @@ async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Sc
                 .await
         {
             // Stderr may be closed.
-            let _ = screen.warn(&format!("cannot store the drill report on {name}: {error}; the local copy \
-                                 is not affected"));
+            let _ = screen.warn(&format!(
+                "cannot store the drill report on {name}: {error}; the local copy \
+                                 is not affected"
+            ));
         }
     }
 }

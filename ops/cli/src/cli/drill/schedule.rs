@@ -80,8 +80,10 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
             for (file, text) in &units {
                 screen.write_data(&format!("# {file}\n{text}\n"))?;
             }
-            screen.note("To install these units, run the command again with --write \
-                         /etc/systemd/system.")?;
+            screen.note(
+                "To install these units, run the command again with --write \
+                         /etc/systemd/system.",
+            )?;
         }
         Some(dir) => {
             for (file, text) in &units {

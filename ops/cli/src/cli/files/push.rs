@@ -68,7 +68,8 @@ pub(super) async fn run(
     let scan = dir.scan().map_err(|error| input_error(&dir, &error))?;
     if scan.is_empty() {
         let cause = "the directory has no files to push; to remove an environment's files, use \
-                     `saltern files remove`".into();
+                     `saltern files remove`"
+            .into();
         return Err(CliError::Input { path: dir.path, cause });
     }
 

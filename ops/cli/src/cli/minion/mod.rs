@@ -154,10 +154,9 @@ fn format_thousands(number: usize) -> String {
 /// its version and its last job.
 fn describe_minion(minion: &MinionView) -> String {
     let connected = minion.presence == Presence::Connected;
-    let master = minion
-        .master
-        .as_ref()
-        .map(|master| if connected { master.clone() } else { format!("last connected to {master}") });
+    let master = minion.master.as_ref().map(|master| {
+        if connected { master.clone() } else { format!("last connected to {master}") }
+    });
 
     let parts = [
         minion.cloned.map(|_| CLONED.to_owned()),

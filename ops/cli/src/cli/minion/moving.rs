@@ -175,7 +175,10 @@ impl MoveReport {
         let all = moved + there + stayed;
         let mut out = format!("moved {moved} of {all} minion{}", if all == 1 { "" } else { "s" });
         if there > 0 {
-            out += &format!(", {there} {} already on that master", if there == 1 { "was" } else { "were" });
+            out += &format!(
+                ", {there} {} already on that master",
+                if there == 1 { "was" } else { "were" }
+            );
         }
         if stayed > 0 {
             out += &format!(", {stayed} could not be moved");
@@ -213,7 +216,12 @@ impl Printable for MoveReport {
         }
 
         for minion in &self.unchanged {
-            table.row([minion.to_string(), String::new(), String::new(), "already on that master".into()]);
+            table.row([
+                minion.to_string(),
+                String::new(),
+                String::new(),
+                "already on that master".into(),
+            ]);
         }
 
         for UnmovedMinion { minion, reason } in &self.stayed {

@@ -187,7 +187,8 @@ fn header_lines(view: &TopView, fetch_error: Option<&str>, age: Duration) -> Vec
     let mut lines = vec![title_line, quorum_line, counts_line];
     if let Some(stale_ms) = stale_ms {
         lines.push(
-            Line::default().add(WARN, &format!("no quorum: this data is {} s old", stale_ms / 1_000)),
+            Line::default()
+                .add(WARN, &format!("no quorum: this data is {} s old", stale_ms / 1_000)),
         );
     }
 

@@ -31,10 +31,8 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The arguments of `saltern top`.
 #[derive(Debug, Clone, clap::Args)]
-#[command(
-    after_help = "Example:\n  saltern top --every 5s\n\n\
-                  Press q to quit, r to refresh, and the arrow keys to scroll."
-)]
+#[command(after_help = "Example:\n  saltern top --every 5s\n\n\
+                  Press q to quit, r to refresh, and the arrow keys to scroll.")]
 pub struct TopArguments {
     /// The interval between refreshes
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = super::duration::parse)]

@@ -156,9 +156,10 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
         session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", PAGE_SIZE)])).await?;
     let page: JobPage = session.unwrap_response(response)?;
     if page.jobs.len() > ACTIVE_MAX {
-        session
-            .screen
-            .note(&format!("Showing only the newest {ACTIVE_MAX} of {} active jobs.", page.jobs.len()))?;
+        session.screen.note(&format!(
+            "Showing only the newest {ACTIVE_MAX} of {} active jobs.",
+            page.jobs.len()
+        ))?;
     }
 
     let mut jobs_by_jid = Map::new();

@@ -44,7 +44,8 @@ pub async fn run(
     // A minion's presence is unknown if its master does not respond.
     let unknown = ids_by_presence(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
-        let responding = format!("only {} of {} masters responded", list.masters_heard, list.masters_all);
+        let responding =
+            format!("only {} of {} masters responded", list.masters_heard, list.masters_all);
         session.screen.warn(&format!(
             "cannot determine whether these minions are up, because {responding}: {}; check \
              `saltern cluster status`",

@@ -18,8 +18,14 @@ use saltern_wire::{Map, Value};
 
 /// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.
 pub const REFUSED: &[UnsupportedFlag] = &[
-    UnsupportedFlag { flags: &["--async"], instead: "runners return immediately; remove the option" },
-    UnsupportedFlag { flags: &["--skip-grains"], instead: "masters have no grains; remove the option" },
+    UnsupportedFlag {
+        flags: &["--async"],
+        instead: "runners return immediately; remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--skip-grains"],
+        instead: "masters have no grains; remove the option",
+    },
     UnsupportedFlag {
         flags: &["-d", "--doc", "--documentation"],
         instead: "run `salt-run --help` to list the runners",
@@ -38,7 +44,10 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("fileserver.empty_dir_list", "[saltenv=base]: list the empty directories of an environment"),
     ("fileserver.envs", "list the environments"),
     ("fileserver.file_list", "[saltenv=base]: list the files of an environment"),
-    ("fileserver.symlink_list", "[saltenv=base]: always empty, because symbolic links are followed"),
+    (
+        "fileserver.symlink_list",
+        "[saltenv=base]: always empty, because symbolic links are followed",
+    ),
     ("fileserver.update", "fetch the Git remotes and reread the watched directories now"),
     ("git_pillar.update", "the same as fileserver.update"),
     ("jobs.active", "list the jobs that are still waiting for minions to return"),
@@ -64,8 +73,11 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("manage.status", "list the connected and the disconnected minions"),
     ("manage.up", "list the connected minions"),
     ("manage.versions", "show the version of each minion"),
-    ("mine.get", "TARGET FUNCTION [tgt_type=glob]: show the values that minions published to the \
-                  mine"),
+    (
+        "mine.get",
+        "TARGET FUNCTION [tgt_type=glob]: show the values that minions published to the \
+                  mine",
+    ),
     ("pillar.show_pillar", "MINION [pillarenv=]: show a minion's pillar, with secrets masked"),
     ("state.event", "[TAG] [count=N] [pretty=True]: print events as they happen"),
 ];
@@ -148,7 +160,12 @@ impl RunnerArguments {
     /// passed, and fails with a usage error if it is not a number.
     fn take_number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
         let Some(text) = self.take_keyword(name) else { return Ok(None) };
-        let wrong = || CliError::Usage(format!("{}: invalid argument {name}={text}; specify a whole number", self.runner));
+        let wrong = || {
+            CliError::Usage(format!(
+                "{}: invalid argument {name}={text}; specify a whole number",
+                self.runner
+            ))
+        };
         text.parse().map(Some).map_err(|_| wrong())
     }
 
@@ -184,8 +201,10 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let invocation = invocation.map_err(|error| CliError::Usage(error.to_string()))?;
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
-        let message = format!("'{runner}' is not available; run `salt-run --help` to list the \
-                               supported runners");
+        let message = format!(
+            "'{runner}' is not available; run `salt-run --help` to list the \
+                               supported runners"
+        );
         return Err(CliError::Usage(message));
     }
 

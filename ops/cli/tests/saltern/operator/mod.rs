@@ -523,8 +523,8 @@ fn check_doctor_detects_dead_master(env: &mut OperatorCluster, jid: &str) -> any
         };
 
         if output.status.code() == Some(1)
-            && reports_error("members", "does not answer")
-            && reports_error("ports", "not reached")
+            && reports_error("members", "is not responding")
+            && reports_error("ports", "unreachable from this machine")
         {
             return Ok(());
         }
