@@ -3,17 +3,17 @@
 #
 # The files /etc/saltern/master.d/*.yaml are read after this one, in name order. Environment
 # variables (SALTERN_MASTER_ID=…) and flags (--id …) override the files. This file shows the common
-# keys, and configuration.md in the documentation lists all of them.
+# keys, and reference/configuration.md in the documentation lists all of them.
 
 # This master's name. The default is the host name.
 #id: m1
 
-# The address at which minions and other masters reach this master. It is advertised to them, so it
-# cannot be 0.0.0.0.
-#interface: 192.0.2.1
+# The IP address to listen on. The default, 0.0.0.0, listens on all addresses.
+#interface: 0.0.0.0
 
-# The host to advertise to minions and other masters, if it differs from `interface`. Minions behind
-# a proxy do not need it.
+# The host name or IP address at which minions and other masters reach this master. The default is
+# the value of `interface`, or the host name if `interface` is 0.0.0.0. Set `advertise` before `init`
+# or `join` if other machines cannot reach this one by that default.
 #advertise: m1.example.org
 
 # This master's location. A cluster survives the loss of a region if its voters span three regions.
@@ -29,11 +29,12 @@
 #auto_accept: false
 #keep_jobs_seconds: 86400
 
-# The TCP congestion control algorithm. `system` uses the kernel's default. See links.md.
+# The TCP congestion control algorithm. `system` uses the kernel's default. See
+# how-to/slow-links.md in the documentation.
 #tcp_congestion: bbr
 
-# Directories that this master watches, for example {base: [/srv/salt]}. Set them on one master
-# only. See files.md.
+# Directories of states and pillar that this master watches and publishes to the cluster, for example
+# {base: [/srv/salt]}. Set them on one master only. See how-to/publish-files.md in the documentation.
 #file_roots: {}
 #pillar_roots: {}
 

@@ -1,6 +1,6 @@
 # Configuration of saltern-minion. An unknown key is an error, reported with its line number. The
 # files /etc/saltern/minion.d/*.yaml are read after this one. This file shows the common keys, and
-# configuration.md in the documentation lists all of them.
+# reference/configuration.md in the documentation lists all of them.
 
 # This minion's id. The default is the host name.
 #id: web-1
@@ -8,9 +8,9 @@
 # Some of the cluster's masters. The minion discovers the others through them.
 #master: [m1.example.org, m2.example.org, m3.example.org]
 
-# The masters' fan-out port, if it is forwarded under another number. By default, each master
-# advertises its own. If masters share a host, give a port for each address in `master`:
-# {'gw.example.org:14506': 14505, 'gw.example.org:24506': 24505}.
+# The port on which the masters publish jobs, if it is forwarded under another number. By default,
+# each master advertises its own. If masters share a host, specify a port for each address in
+# `master`: {'gw.example.org:14506': 14505, 'gw.example.org:24506': 24505}.
 #publish_port: 4505
 
 # The fingerprint of the cluster's CA, as shown by `saltern cluster status` on a master.
@@ -29,7 +29,8 @@
 # The maximum size in bytes of the cache of files from the masters.
 #file_cache_bytes_max: 2147483648
 
-# The TCP congestion control algorithm. `system` uses the kernel's default. See links.md.
+# The TCP congestion control algorithm. `system` uses the kernel's default. See
+# how-to/slow-links.md in the documentation.
 #tcp_congestion: bbr
 
 # Automatic setup of a new machine. `saltern enrolment` manages the rules that accept its key.
