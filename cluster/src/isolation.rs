@@ -91,7 +91,8 @@ fn keep_priority() -> io::Result<impl Fn()> {
 fn lower_priority() {
     // On Linux, this sets the priority of the thread and not of the whole process.
     if let Err(error) = rustix::process::setpriority_process(None, SESSION_NICE) {
-        tracing::debug!(%error, "the threads of sessions run with the priority of all others");
+        tracing::debug!(%error, "cannot lower the priority of the threads that serve minions; \
+                                 they run at normal priority");
     }
 }
 

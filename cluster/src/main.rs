@@ -41,13 +41,16 @@ fn main() -> ExitCode {
     };
 
     if let Err(error) = descriptors {
-        eprintln!("saltern-master: the limit of file descriptors stays as it is: {error}");
+        eprintln!(
+            "saltern-master: cannot raise the limit on open files: {error}; continuing with \
+                   the current limit"
+        );
     }
 
     let runtime = match isolation::common() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("saltern-master: cannot start: {error}");
+            eprintln!("saltern-master: cannot start the worker threads: {error}");
 
             // `EX_OSERR` of sysexits.h.
             return ExitCode::from(71);

@@ -16,7 +16,7 @@ pub enum ConfigError {
     Load(#[from] ConfigLoadError),
 
     /// Each key could be read, but together they do not make a valid configuration.
-    #[error("configuration: {0}")]
+    #[error("invalid configuration: {0}")]
     Contradiction(String),
 }
 

@@ -8,44 +8,44 @@ use std::path::PathBuf;
 /// Values are kept as text here, and are checked when the configuration is loaded.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Flags {
-    /// Configuration file; its drop-ins are the *.yaml files in the directory of the same name
-    /// ending in .d
+    /// Configuration file, /etc/saltern/master.yaml by default; for NAME.yaml, the files
+    /// NAME.d/*.yaml are read after it
     #[arg(long, short = 'c', value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     /// Name of this master
     #[arg(long, alias = "name", value_name = "NAME", global = true)]
     pub id: Option<String>,
-    /// Address to listen on
+    /// IP address to listen on; 0.0.0.0 means all addresses
     #[arg(long, value_name = "IP", global = true)]
     pub interface: Option<String>,
-    /// Host name or address under which others reach this master
+    /// Host name or IP address at which minions and other masters reach this master
     #[arg(long, value_name = "HOST", global = true)]
     pub advertise: Option<String>,
     /// Port on which jobs are published to minions
     #[arg(long, value_name = "PORT", global = true)]
     pub publish_port: Option<String>,
-    /// Port for the sessions and returns of minions
+    /// Port on which minions connect and send their returns
     #[arg(long, value_name = "PORT", global = true)]
     pub ret_port: Option<String>,
-    /// Port for other masters
+    /// Port for connections from other masters
     #[arg(long, value_name = "PORT", global = true)]
     pub mesh_port: Option<String>,
-    /// Port of the operators' API
+    /// Port of the HTTPS API
     #[arg(long, value_name = "PORT", global = true)]
     pub api_port: Option<String>,
-    /// Data directory
+    /// Directory for this master's keys and data
     #[arg(long, value_name = "DIR", global = true)]
     pub data_dir: Option<String>,
-    /// Unix socket of the operators' API
+    /// Unix socket of the API, for `saltern` on this machine
     #[arg(long, value_name = "FILE", global = true)]
     pub socket: Option<String>,
     /// File with the API's bearer token
     #[arg(long, value_name = "FILE", global = true)]
     pub api_token_file: Option<String>,
-    /// Region label
+    /// Region that this master is in
     #[arg(long, value_name = "NAME", global = true)]
     pub region: Option<String>,
-    /// Zone label
+    /// Availability zone that this master is in
     #[arg(long, value_name = "NAME", global = true)]
     pub zone: Option<String>,
     /// Log level: error, warning, info, debug or trace
@@ -54,7 +54,8 @@ pub struct Flags {
     /// Log format: text or json
     #[arg(long, value_name = "FORMAT", global = true)]
     pub log_format: Option<String>,
-    /// Raft's timing for the whole cluster: auto, lan, metro or geo
+    /// Timing profile of the whole cluster, to suit the latency between masters: auto, lan, metro
+    /// or geo
     #[arg(long, value_name = "PROFILE", global = true)]
     pub profile: Option<String>,
 }

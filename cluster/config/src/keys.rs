@@ -48,8 +48,8 @@ saltern_config_loader::keys! {
             /// told to reach this master.
             #[key(
                 Text,
-                unset = "The value of `interface`, or the host name if that stands for all \
-                         addresses.",
+                unset = "The value of `interface`, or the host name if `interface` is `0.0.0.0` \
+                         or `::`.",
                 example = "m1.example.org"
             )]
             advertise: Host,

@@ -201,7 +201,11 @@ impl TryFrom<Map> for ExtPillar {
     fn try_from(entry: Map) -> Result<Self, String> {
         let mut keys = entry.into_iter();
         let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
-            return Err("an entry of ext_pillar has one key, as in `- cmd_json: COMMAND`".into());
+            return Err(
+                "each entry of `ext_pillar` must have exactly one key, as in `- cmd_json: \
+                        COMMAND`"
+                    .into(),
+            );
         };
 
         let source = match (name.as_str(), arguments) {
@@ -216,10 +220,18 @@ impl TryFrom<Map> for ExtPillar {
             }
             ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
             ("git", _) => {
-                return Err("ext_pillar git: list these remotes under the key `git_pillar`".into());
+                return Err(
+                    "`git` is not supported in `ext_pillar`; list these remotes under the \
+                            key `git_pillar` instead"
+                        .into(),
+                );
             }
             (_, arguments) => Ok(ExtPillarSource::Module(arguments)),
         };
-        Ok(Self { source: source.map_err(|error| format!("ext_pillar {name}: {error}"))?, name })
+        Ok(Self {
+            source: source
+                .map_err(|error| format!("invalid `ext_pillar` entry {name}: {error}"))?,
+            name,
+        })
     }
 }

@@ -124,12 +124,12 @@ fn errors_name_file_line_and_remedy_in_one_line() {
         ("id: m1\npublsh_port: 4505\n", 2, "did you mean `publish_port`?"),
         ("id: m1\n\nwhatever: 1\n", 3, "unknown key `whatever`; the valid keys are id, region"),
         ("interface: localhost\n", 1, "\"localhost\" is not an IP address to listen on"),
-        ("id: m1\nadvertise: host:80\n", 2, "has a port"),
-        ("id: m1\nmesh_advertise: host:0\n", 2, "has port 0"),
+        ("id: m1\nadvertise: host:80\n", 2, "must not include a port"),
+        ("id: m1\nmesh_advertise: host:0\n", 2, "invalid port 0"),
         ("id: m1\nmesh_advertise: 'a host'\n", 2, "the host is not a valid name"),
-        ("id: m1\npublish_port: 70000\n", 2, "70000 is not a port"),
-        ("publish_port: 0\n", 1, "0 is not a port"),
-        ("id: Not A Name\n", 1, "is not a name"),
+        ("id: m1\npublish_port: 70000\n", 2, "invalid port 70000"),
+        ("publish_port: 0\n", 1, "invalid port 0"),
+        ("id: Not A Name\n", 1, "invalid name"),
         ("profile: moon\n", 1, "moon"),
         ("id: [m1\n", 2, ""),
     ] {
@@ -143,13 +143,13 @@ fn errors_name_file_line_and_remedy_in_one_line() {
 #[test]
 fn contradictions_are_refused() {
     for (yaml, expected) in [
-        ("publish_port: 4506\n", "publish_port and ret_port are both 4506"),
-        ("advertise: '::'\n", "others cannot reach the host ::"),
-        ("mesh_advertise: '[::]:4510'\n", "set `mesh_advertise` to a real address"),
-        ("heartbeat_ms: 500\n", "an election takes at least two heartbeats"),
+        ("publish_port: 4506\n", "`publish_port` and `ret_port` are both 4506"),
+        ("advertise: '::'\n", "`advertise` is the wildcard address ::"),
+        ("mesh_advertise: '[::]:4510'\n", "set `mesh_advertise` to this master's host name"),
+        ("heartbeat_ms: 500\n", "must be at least twice heartbeat_ms"),
     ] {
         let text = refused(yaml);
-        assert!(text.starts_with("configuration: ") && text.contains(expected), "{text}");
+        assert!(text.starts_with("invalid configuration: ") && text.contains(expected), "{text}");
     }
 
     // An unusable host name is an error wherever it would serve as a default.
@@ -158,10 +158,18 @@ fn contradictions_are_refused() {
         Config::from_keys(keys, host).expect_err(host).to_string()
     };
     let text = error_on_host("a host", "# nothing\n");
-    assert!(text.contains("the host name makes no id: ") && text.contains("set `id`"), "{text}");
+    assert!(
+        text.contains("cannot use the host name as this master's id: ")
+            && text.contains("set `id`"),
+        "{text}"
+    );
 
     let text = error_on_host("a host", "id: m1\n");
-    assert!(text.contains("no host to advertise: ") && text.contains("set `advertise`"), "{text}");
+    assert!(
+        text.contains("cannot advertise this machine's host name to minions and masters: ")
+            && text.contains("set `advertise`"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -228,7 +236,7 @@ fn errors_name_the_file_variable_or_flag_at_fault() {
     // An invalid flag is a usage error, with exit code 64 (`EX_USAGE`).
     let flags = Flags { mesh_port: Some("99999".into()), ..empty_file.clone() };
     let error = Config::load(&flags, [], "host").expect_err("no port");
-    assert_eq!(error.to_string(), "--mesh-port: 99999 is not a port: use 1 to 65535");
+    assert_eq!(error.to_string(), "--mesh-port: invalid port 99999; use a port from 1 to 65535");
     assert_eq!(error.exit_code(), 64);
 
     // A flag of only digits is still valid as a name.
@@ -290,9 +298,7 @@ fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
 fn explicit_timing_that_equals_a_profile_is_refused() {
     let text = refused("id: m1\nheartbeat_ms: 50\n");
     assert!(
-        text.contains(
-            "election_ms_max amount to the profile lan: remove them, and set `profile: lan`"
-        ),
+        text.contains("the same values as the profile lan; remove them and set `profile: lan`"),
         "{text}"
     );
 

@@ -52,7 +52,7 @@ impl HostAndPort {
 
         let address = Address::parse(text, None).map_err(|error| error.to_string())?;
         if address.port() == 0 {
-            return Err(format!("{text:?} has port 0: others are told the number, use 1 to 65535"));
+            return Err(format!("invalid port 0 in {text:?}; use a port from 1 to 65535"));
         }
         Ok(Self((address.host().into(), Some(address.port()))))
     }
@@ -71,8 +71,8 @@ impl Name {
 
         let shown: String = text.chars().take(80).collect();
         Err(format!(
-            "{shown:?} is not a name: use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', \
-             '_' and '-'"
+            "invalid name {shown:?}; use 1 to {NAME_BYTES_MAX} characters of a-z, 0-9, '.', '_' \
+             and '-'"
         ))
     }
 }
@@ -85,8 +85,8 @@ impl Interface {
         let shown: String = text.chars().take(80).collect();
         let wrong = |_| {
             format!(
-                "{shown:?} is not an IP address to listen on: write 0.0.0.0, ::, \
-                 or one of this machine's"
+                "{shown:?} is not an IP address to listen on; use 0.0.0.0, :: or one of this \
+                 machine's addresses"
             )
         };
         text.parse().map(Self).map_err(wrong)
@@ -105,7 +105,8 @@ impl Host {
         let address = Address::parse(text, Some(0)).map_err(|error| error.to_string())?;
         if address.port() != 0 || text.contains(':') {
             return Err(format!(
-                "{text:?} has a port: write the host only, ports have their own keys"
+                "{text:?} must not include a port; write only the host, and set ports with keys \
+                 such as `ret_port`"
             ));
         }
         Ok(Self(address.host().into()))
@@ -122,9 +123,9 @@ impl<'de> Deserialize<'de> for Port {
         let number = i64::deserialize(deserializer)?;
         match u16::try_from(number) {
             Ok(port) if port > 0 => Ok(Self(port)),
-            Ok(_) | Err(_) => {
-                Err(serde::de::Error::custom(format!("{number} is not a port: use 1 to 65535")))
-            }
+            Ok(_) | Err(_) => Err(serde::de::Error::custom(format!(
+                "invalid port {number}; use a port from 1 to 65535"
+            ))),
         }
     }
 }

@@ -37,10 +37,10 @@ pub async fn run_level_upgrades(consensus: Consensus) {
             Ok(_) => tracing::info!(
                 from = current_level,
                 to = level,
-                "every voter knows it: the feature level has risen"
+                "raised the cluster's feature level, because every voter now supports the new one"
             ),
             Err(error) => {
-                tracing::debug!(%error, level, "the feature level has not risen yet; trying again")
+                tracing::debug!(%error, level, "cannot raise the cluster's feature level yet; retrying")
             }
         }
     }

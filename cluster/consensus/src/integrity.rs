@@ -64,8 +64,8 @@ pub async fn run_hash_comparison(consensus: Consensus) {
             HashComparison::Outvoted { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
                 let cause = format!(
-                    "its hash at entry {index} differs from the one on which a majority agrees \
-                     (masters {})",
+                    "the checksum of its cluster state at log index {index} differs from that of \
+                     the majority (masters {})",
                     names.join(", ")
                 );
                 consensus.tables().mark_diverged(&cause);
@@ -77,9 +77,10 @@ pub async fn run_hash_comparison(consensus: Consensus) {
                 tracing::error!(
                     entry = index,
                     others = others.join(", "),
-                    "the states of masters differ and no majority tells which one is right: \
-                     no master stops. Save a snapshot, and have one of them rejoin \
-                     (`saltern-master rejoin --force`) once you know which"
+                    "the masters' copies of the cluster state differ, and no majority shows which \
+                     is correct, so all keep running; take a backup with `saltern snapshot save`, \
+                     then stop the master with the wrong data and run `saltern-master rejoin \
+                     --force` on it"
                 );
                 consensus.record_hash_split(index);
             }

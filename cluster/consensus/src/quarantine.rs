@@ -80,7 +80,10 @@ impl Quarantine {
         let unreadable = |error: serde_json::Error| Self {
             master: MasterId(0),
             name: String::new(),
-            cause: format!("its file {QUARANTINE_FILE} cannot be read: {error}"),
+            cause: format!(
+                "its quarantine marker {QUARANTINE_FILE} exists but cannot be read: \
+                            {error}"
+            ),
             since: LogicalTime::ZERO,
         };
         Ok(Some(serde_json::from_slice(&bytes).unwrap_or_else(unreadable)))
@@ -166,7 +169,8 @@ impl PeerQuarantines {
         tracing::error!(
             %master,
             cause,
-            "a master has quarantined itself: bring it back with `saltern-master rejoin` there"
+            "a master found its data corrupt and has quarantined itself; run `saltern-master \
+             rejoin` on that master"
         );
 
         let notice = QuarantineNotice { cause: cause.clone(), received_at: now };

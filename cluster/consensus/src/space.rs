@@ -171,8 +171,8 @@ impl fmt::Display for DiskSpace {
         let mib = |bytes: u64| bytes / (1024 * 1024);
         write!(
             f,
-            "the disk of {} is {}: {} MiB are free in {}, {} MiB are kept in reserve; \
-             make room there",
+            "disk space on {} is {}: {} MiB free in {}, with a reserve of {} MiB; free up space \
+             there",
             self.name,
             self.level().name(),
             mib(self.free_bytes),
@@ -309,7 +309,7 @@ async fn measure_periodically(
                 tracing::warn!(
                     dir = %config.dir.display(),
                     %error,
-                    "the disk does not say how much room it has"
+                    "cannot measure the free space of the data directory; retrying"
                 );
                 continue;
             }
@@ -334,10 +334,11 @@ fn log_level_change(before: Option<SpaceLevel>, disk: &DiskSpace) {
     if level == SpaceLevel::Normal {
         tracing::info!(
             free_bytes = disk.free_bytes,
-            "there is room on the disk again: writes are accepted"
+            "there is enough free disk space again; writes are accepted"
         );
     } else {
-        tracing::warn!(level = level.name(), reason = %disk, "room on the disk runs out");
+        tracing::warn!(level = level.name(), reason = %disk, "disk space is running out, so some writes are refused; see \
+                                 runbook/disk-full.md in the documentation");
     }
 }
 
@@ -362,7 +363,7 @@ pub fn measure_disk(config: &SpaceMonitorConfig) -> std::io::Result<DiskSpace> {
 
 /// The error for a directory that cannot be written. Its message includes a remedy.
 #[derive(Debug, thiserror::Error)]
-#[error("the disk of {} cannot be written: {source}; {}", dir.display(), remedy(dir, source))]
+#[error("cannot write to {}: {source}; {}", dir.display(), remedy(dir, source))]
 pub struct DiskFault {
     dir: PathBuf,
     source: std::io::Error,
@@ -373,14 +374,14 @@ pub struct DiskFault {
 fn remedy(dir: &Path, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-            "make room there, then start this master".into()
+            "free up disk space, then start this master again".into()
         }
         std::io::ErrorKind::ReadOnlyFilesystem => read_only_remedy(dir),
         std::io::ErrorKind::PermissionDenied => {
-            "give the directory to the user that runs this master".into()
+            "make the user that runs this master the owner of the directory".into()
         }
-        _ => "mend or replace the disk; a master whose disk was lost comes back with \
-              `saltern-master rejoin --force`"
+        _ => "repair or replace the disk; see runbook/master-died.md in the documentation if its \
+              data is lost"
             .into(),
     }
 }
@@ -400,9 +401,9 @@ pub fn explain_write_error(directory: &Path, error: &std::io::Error) -> String {
 /// master's own directories.
 fn read_only_remedy(directory: &Path) -> String {
     format!(
-        "under systemd, add `ReadWritePaths={}` to the section [Service] with `systemctl edit \
-         saltern-master`, and restart the master. \
-         Otherwise find out why the file system is read-only, and mount it for writing",
+        "under systemd, add `ReadWritePaths={}` to the [Service] section with `systemctl edit \
+         saltern-master` and restart the master; otherwise, find out why the file system is \
+         read-only and remount it for writing",
         directory.display()
     )
 }
@@ -557,7 +558,7 @@ mod tests {
             message.contains("m2") && message.contains(&home.path().display().to_string()),
             "{message}"
         );
-        assert!(message.contains("MiB are free") && message.contains("make room"), "{message}");
+        assert!(message.contains("MiB free") && message.contains("free up space"), "{message}");
     }
 
     #[test]
@@ -572,6 +573,6 @@ mod tests {
 
         let absent = home.path().join("absent");
         let fault = require_writable(&absent).expect_err("it is not there").to_string();
-        assert!(fault.contains(&absent.display().to_string()), "{fault}");
+        assert!(fault.starts_with(&format!("cannot write to {}", absent.display())), "{fault}");
     }
 }

@@ -30,7 +30,7 @@ pub async fn run_log_compaction(consensus: Consensus) {
     loop {
         consensus.next_period(COMPACT_INTERVAL).await;
         if let Err(error) = consensus.group().compact().await {
-            tracing::debug!(%error, "the log was not made shorter; trying again");
+            tracing::debug!(%error, "cannot compact the Raft log; retrying");
         }
     }
 }
@@ -41,7 +41,7 @@ pub async fn run_space_reclamation(consensus: Consensus) {
     loop {
         tokio::time::sleep(RECLAIM_INTERVAL).await;
         if let Err(error) = reclaim(&consensus).await {
-            tracing::warn!(%error, "unused disk space was not reclaimed; trying again");
+            tracing::warn!(%error, "cannot reclaim unused disk space in the data directory; retrying");
         }
     }
 }
@@ -53,7 +53,7 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
     let tables = std::sync::Arc::clone(machine.tables());
     let reclaimed = machine.disk_work().run(move || tables.reclaim()).await.unwrap_or(Ok(false))?;
     if reclaimed {
-        tracing::debug!("reclaimed the disk space of forgotten jobs");
+        tracing::debug!("reclaimed the disk space of expired jobs");
     }
 
     consensus.group().reclaim_log().await?;
@@ -66,7 +66,8 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
         // Two snapshots are retained, so replacing both takes two rounds. If the tables have not
         // changed in between, the second round yields the same snapshot.
         if let Err(error) = consensus.group().snapshot().await {
-            tracing::debug!(%error, "no snapshot takes the place of larger ones yet; trying again");
+            tracing::debug!(%error, "cannot replace large old Raft snapshots with a smaller one yet; \
+                                 retrying");
         }
     }
 

@@ -94,8 +94,8 @@ pub fn plan_change(
     match name {
         // `timing` is the set of Raft timeouts in effect. It is derived from `profile`.
         "timing" => {
-            let reason =
-                "the timing follows the setting profile: set that to auto, lan, metro or geo";
+            let reason = "`timing` cannot be set directly; run `saltern config set profile` with auto, \
+                 lan, metro or geo";
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
 
@@ -116,7 +116,8 @@ pub fn plan_change(
             if !region.is_empty() && !regions.contains(region) {
                 let known = Vec::from_iter(regions).join(", ");
                 let reason = format!(
-                    "no master is in the region {region:?}; there are {known}, and \"\" for none"
+                    "no master is in the region {region:?}; choose from {known}, or \"\" for no \
+                     preferred region"
                 );
                 return Err(InvalidSetting::Unsuitable(reason));
             }
@@ -205,7 +206,8 @@ impl Applier {
     /// Wraps the listener for minions so that it closes all connections until a pending
     /// `auto_accept: false` has been written to the cluster.
     pub fn guard(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        Box::new(GuardedListener { listener, minions_allowed: self.minions_allowed.clone() })
+        let minions_allowed = self.minions_allowed.clone();
+        Box::new(GuardedListener { listener, minions_allowed, closed: 0 })
     }
 
     /// Applies the cluster settings from this master's configuration file. `self.applied` holds
@@ -272,7 +274,8 @@ impl Applier {
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    "cannot record the applied settings; the next start will apply them again"
+                    "cannot record which cluster settings were applied from the configuration \
+                     file; the next start will apply them again"
                 );
             }
         }
@@ -348,6 +351,8 @@ async fn try_write(
 struct GuardedListener {
     listener: Box<dyn Listener>,
     minions_allowed: CancellationToken,
+    /// The number of connections closed so far. Only every power of two is logged.
+    closed: u64,
 }
 
 #[async_trait::async_trait]
@@ -357,6 +362,17 @@ impl Listener for GuardedListener {
             let link = self.listener.accept().await?;
             if self.minions_allowed.is_cancelled() {
                 return Ok(link);
+            }
+
+            self.closed += 1;
+            if self.closed.is_power_of_two() {
+                tracing::warn!(
+                    peer = link.peer,
+                    so_far = self.closed,
+                    "closed a minion's connection: this master accepts no minions until it has \
+                     applied `auto_accept: false`, which needs a quorum; if this lasts, check \
+                     `saltern cluster status`"
+                );
             }
         }
     }

@@ -66,9 +66,11 @@ pub async fn run(
             Err(error) if !was_failing => {
                 let (AuditDestination::File(path) | AuditDestination::Syslog(path)) = &destination;
                 let error = explain_write_error(path.parent().unwrap_or(path), error);
-                tracing::error!(?destination, %error, "the audit log is not copied; trying again")
+                tracing::error!(?destination, %error, "cannot copy the audit log to audit_file or audit_syslog; retrying")
             }
-            Ok(_) if was_failing => tracing::info!(?destination, "the audit log is copied again"),
+            Ok(_) if was_failing => {
+                tracing::info!(?destination, "copying the audit log works again")
+            }
             Ok(_) | Err(_) => {}
         }
 
@@ -101,7 +103,8 @@ fn export_batch(
         tracing::error!(
             after,
             before = entries[0].number,
-            "entries of the audit log expired before they were copied"
+            "some audit log entries expired before they could be copied, so the copy in \
+             audit_file or audit_syslog has a gap"
         );
     }
 

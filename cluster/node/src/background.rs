@@ -228,7 +228,7 @@ async fn tick_periodically(consensus: Consensus) {
             && (due || is_overdue(&consensus))
             && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await
         {
-            tracing::debug!(%error, "a tick was not committed; the next one will do");
+            tracing::debug!(%error, "cannot commit the periodic update of the cluster's clock; retrying");
         }
     }
 }

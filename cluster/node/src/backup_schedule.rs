@@ -47,8 +47,8 @@ const SUFFIX: &str = ".archive";
 const INCOMPLETE_MARKER: &str = "-lacks-";
 
 /// The status message for a backup that lacks the files of an environment.
-const INCOMPLETE_MESSAGE: &str = "it was written without the files of an environment, \
-                           which are lost or corrupt: see `saltern doctor`";
+const INCOMPLETE_MESSAGE: &str = "the backup is incomplete, because the files of an environment \
+                                 are lost or corrupt; run `saltern doctor`";
 
 /// The reason why a scheduled backup failed.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +57,7 @@ enum BackupError {
     File { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
     Archive(#[from] ArchiveWriteError),
-    #[error("this master cannot confirm that it is current: {0}")]
+    #[error("cannot confirm that this master's data is up to date: {0}")]
     Stale(saltern_consensus::handle::ProposeError),
     #[error("{0}")]
     DiskTask(std::io::Error),
@@ -129,7 +129,7 @@ impl BackupSchedule {
         loop {
             let pause = match self.make_backup(&files, &credentials).await {
                 Ok(written) => {
-                    tracing::info!(revision = %written.revision, bytes = written.bytes, "made a backup");
+                    tracing::info!(revision = %written.revision, bytes = written.bytes, "wrote a scheduled backup");
 
                     // Record the result. A backup is incomplete if it lacks the current files of
                     // some environments.
@@ -153,7 +153,7 @@ impl BackupSchedule {
                 }
                 Err(error) => {
                     let error = error.explain(&self.plan.dir);
-                    tracing::error!(%error, dir = %self.plan.dir.display(), "a backup was not made; trying again");
+                    tracing::error!(%error, dir = %self.plan.dir.display(), "the scheduled backup failed; retrying");
                     let mut results = self.results.lock();
                     results.failure = Some(error);
                     results.failed += 1;

@@ -12,9 +12,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The master cannot listen on one of its addresses.
-    #[error(
-        "cannot listen on {0}; is another master running, or the port used by another program?"
-    )]
+    #[error("cannot listen on {0}; check whether another master or program is using the port")]
     Listen(#[from] TransportError),
     /// Raft found corrupt data while reading the stores.
     #[error("{0}")]
@@ -24,13 +22,16 @@ pub enum StartError {
     Group(#[from] GroupError),
     /// The bootstrap command was not committed, or a restored or recovered log was not applied in
     /// time.
-    #[error("the cluster could not be bootstrapped: {0}")]
+    #[error("cannot initialise the cluster state: {0}; start this master again")]
     Bootstrap(ProposeError),
     /// The bootstrap command was refused.
-    #[error("the cluster could not be bootstrapped: {0}")]
+    #[error("cannot initialise the cluster state: {0}")]
     Refused(String),
     /// The master list in the tables is not valid.
-    #[error("the master list in the tables is not valid: {0}")]
+    #[error(
+        "the stored master list is invalid: {0}; verify the data directory with \
+             `saltern-master check`"
+    )]
     MasterList(String),
 }
 

@@ -464,7 +464,7 @@ impl Node {
         self.core_stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some tasks did not stop in time; ending anyway");
+            tracing::warn!("some background tasks did not stop in time; shutting down anyway");
         }
     }
 }
@@ -473,10 +473,9 @@ impl Node {
 /// `version` identify the master list that no longer contains it.
 pub fn removal_message(credentials: &Credentials, generation: u64, version: u64) -> String {
     format!(
-        "this master, {} ({}), was removed from its cluster: \
-         the master list (generation {generation}, version {version}) does not name it. \
-         It is no longer trusted. To bring this machine back, \
-         empty its data directory and join again with a token: saltern-master join",
+        "this master, {} ({}), was removed from its cluster and is no longer trusted (master list \
+         generation {generation}, version {version}); to bring this machine back, empty its data \
+         directory and run `saltern-master join` with a new token",
         credentials.name, credentials.master
     )
 }
@@ -685,7 +684,8 @@ impl MasterListFile {
         let written =
             consensus.group().machine().disk_work().run(write).await.and_then(|written| written);
         if let Err(error) = written {
-            tracing::warn!(%error, "the newest master list is not kept beside the credentials");
+            tracing::warn!(%error, "cannot save the newest master list in the data directory; check \
+                                 the disk and its permissions");
         }
     }
 }
@@ -733,7 +733,10 @@ async fn follow_master_list(
 
             // The list is not newer than the known one.
             Ok(_) => {}
-            Err(error) => tracing::error!(%error, "a master list was ignored"),
+            Err(error) => {
+                tracing::error!(%error, "ignored an invalid master list in the cluster state; run \
+                                 `saltern doctor`")
+            }
         }
 
         // Wait for the next master list. Read the tables if a snapshot replaced them or effects

@@ -24,7 +24,11 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
 
         if let Some(cause) = consensus.group().stopped() {
             if !stop.is_cancelled() {
-                tracing::error!(cause, "the Raft core stopped; this master cannot go on");
+                tracing::error!(
+                    cause,
+                    "Raft replication stopped, so this master is exiting; fix the \
+                                 cause and start it again"
+                );
             }
             return;
         }
@@ -44,11 +48,17 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
                     (leader, term) == (quorum.leader, quorum.term)
                 }) => {}
             Some(leader) if leader == consensus.id() => {
-                tracing::info!(term = quorum.term, "this master leads")
+                tracing::info!(term = quorum.term, "this master is now the leader")
             }
-            Some(leader) => tracing::info!(%leader, term = quorum.term, "another master leads"),
+            Some(leader) => {
+                tracing::info!(%leader, term = quorum.term, "another master is now the leader")
+            }
             None if previous.is_some_and(|(fresh, ..)| fresh) && !quorum.fresh => {
-                tracing::warn!("no contact to a majority: writes are refused, reads may be old");
+                tracing::warn!(
+                    "no quorum: this master cannot reach a majority of the voters, so \
+                                it refuses writes and reads may be stale; see \
+                                runbook/quorum-lost.md in the documentation"
+                );
             }
             None => {}
         }

@@ -122,8 +122,8 @@ fn is_never_forwarded(command: &Command) -> bool {
 async fn refuse_forwarded(consensus: &Consensus, from: MasterId, command: &Command) -> Response {
     let (action, target) = consensus.tables().describe(command);
     let reason = format!(
-        "the leader takes {action} from no other master: if master {from} goes on asking, \
-         remove it"
+        "the leader does not accept {action} from other masters; if master {from} keeps sending \
+         it, it may be compromised and should be removed with `saltern cluster remove`"
     );
     let actor = Actor { name: format!("master {from}"), role: Role::Admin, token: None };
     consensus.audit_denied_request(actor, action, target, reason.clone()).await;
@@ -157,10 +157,15 @@ impl MeshService for MasterService {
         // Check admission for every message, because the connection may be older than the master
         // list that removed its master.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
-            tracing::warn!(%from, "refused a message of a master that is not in the master list any more");
-            return self
-                .removal_notice(from)
-                .unwrap_or_else(|| Response::Failed("you are not in the master list".into()));
+            tracing::warn!(%from, "refused a request from a master that was removed from the \
+                                 cluster; stop that master if it is still running");
+            return self.removal_notice(from).unwrap_or_else(|| {
+                Response::Failed(
+                    "the request was refused because the sending master is not in the \
+                                 master list"
+                        .into(),
+                )
+            });
         }
 
         // Raft requests work from the start. All others need the rest of the master.
@@ -170,7 +175,7 @@ impl MeshService for MasterService {
         let Some(RequestHandlers { consensus, files, pillar, presence, credentials }) =
             self.handlers.get()
         else {
-            return Response::Failed("this master is starting".into());
+            return Response::Failed("this master is still starting; try again shortly".into());
         };
 
         match request {
@@ -250,7 +255,7 @@ impl MeshService for MasterService {
             // Ask some of this master's minions to move to another master.
             Request::Dispatch { minions, to } => match self.sessions.get() {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
-                None => Response::Failed("this master is starting".into()),
+                None => Response::Failed("this master is still starting; try again shortly".into()),
             },
             Request::Files(request) => {
                 or_failed(files.handle_peer_request(from, request).await, Response::Files)

@@ -40,8 +40,8 @@ pub(super) async fn monitor(consensus: &Consensus, minions_max: Option<u64>) -> 
         if !remedies.is_empty() && !is_reported {
             tracing::error!(
                 accepted,
-                "too little room here for the {part} minions that are this master's part when \
-                 another one is lost; set {}, and start it again",
+                "this master's limits are too low for the minions that it would serve if another \
+                 master failed ({part}); set {}, then restart it",
                 remedies.join(", ")
             );
         }
@@ -68,21 +68,19 @@ fn limits_to_raise(
     let needs = RequiredResources::for_minions(minions);
     let mut remedies = Vec::new();
     if minions_max.is_some_and(|max| max < minions) {
-        remedies.push(format!("minions_max to {minions} in the configuration"));
+        remedies.push(format!("minions_max to {minions} in master.yaml"));
     }
 
     if needs.descriptors > system_limits.descriptors {
         remedies.push(format!(
-            "LimitNOFILE={} in the unit (it is {})",
+            "LimitNOFILE={} in the systemd unit (now {})",
             needs.descriptors, system_limits.descriptors
         ));
     }
 
     if needs.backlog > system_limits.backlog {
-        remedies.push(format!(
-            "net.core.somaxconn={} (it is {})",
-            needs.backlog, system_limits.backlog
-        ));
+        remedies
+            .push(format!("net.core.somaxconn={} (now {})", needs.backlog, system_limits.backlog));
     }
 
     // `tcp_mem` limits the memory of all TCP sockets. Its third number is the maximum, counted in
@@ -91,7 +89,8 @@ fn limits_to_raise(
         let needed = needs.socket_bytes;
         let available = system_limits.socket_bytes;
         remedies.push(format!(
-            "the third number of net.ipv4.tcp_mem to {needed} bytes in pages (it is {available} bytes)"
+            "the third value of net.ipv4.tcp_mem to the number of pages in {needed} bytes (now \
+             {available} bytes)"
         ));
     }
 
@@ -123,16 +122,18 @@ mod tests {
         let low_limits =
             AvailableResources { descriptors: 20_000, backlog: 128, socket_bytes: 1 << 20 };
         let advice = limits_to_raise(10_000, None, &low_limits).join(", ");
-        for expected in
-            ["LimitNOFILE=24048 in the unit (it is 20000)", "net.core.somaxconn=4096", "tcp_mem"]
-        {
+        for expected in [
+            "LimitNOFILE=24048 in the systemd unit (now 20000)",
+            "net.core.somaxconn=4096",
+            "tcp_mem",
+        ] {
             assert!(advice.contains(expected), "{expected}: {advice}");
         }
 
         assert!(!advice.contains("minions_max"), "{advice}");
         assert_eq!(
             limits_to_raise(3_000, Some(2_000), &PLENTY),
-            ["minions_max to 3000 in the configuration"]
+            ["minions_max to 3000 in master.yaml"]
         );
     }
 }

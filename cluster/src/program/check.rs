@@ -18,7 +18,7 @@ use std::path::Path;
 /// The output format of the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// A table for people.
+    /// A human-readable table.
     Table,
     /// One JSON document.
     Json,
@@ -37,11 +37,9 @@ pub fn check_data_dir(dir: &Path) -> Result<CheckReport, StoreError> {
 
     // A quarantine marker means that an earlier run has found corrupt data.
     let quarantine = match Quarantine::read(&SystemDisk, dir) {
-        Ok(None) => item(
-            "the quarantine",
-            CheckVerdict::Absent,
-            "it was never quarantined, or has rejoined".into(),
-        ),
+        Ok(None) => {
+            item("the quarantine", CheckVerdict::Absent, "this master is not quarantined".into())
+        }
         Ok(Some(marker)) => item(
             "the quarantine",
             CheckVerdict::Corrupt,
@@ -71,7 +69,7 @@ pub fn check_data_dir(dir: &Path) -> Result<CheckReport, StoreError> {
                 Err(cause) => item(
                     "the kept master list",
                     CheckVerdict::Unfinished,
-                    format!("{cause}; it is written anew"),
+                    format!("{cause}; the master will rewrite it, so no action is needed"),
                 ),
             };
             report.items.push(stored_list);
@@ -90,7 +88,7 @@ fn describe_master_list(credentials: &Credentials) -> String {
         Ok(master_list) => {
             let names: Vec<&str> =
                 master_list.masters.iter().map(|master| master.name.as_str()).collect();
-            format!("version {} names {}", master_list.version, names.join(", "))
+            format!("version {}, with the masters {}", master_list.version, names.join(", "))
         }
         Err(error) => format!("{MASTER_LIST_FILE}: {error}"),
     }
@@ -136,15 +134,17 @@ pub fn render(report: &CheckReport, dir: &Path, format: Format, remedy: &str) ->
             let _ = if exit_code(report) == 78 {
                 writeln!(
                     text,
-                    "\n{} was written by a newer version: install that one and check again",
+                    "\n{} was written by a newer version of Saltern; install that version and \
+                     check again",
                     dir.display()
                 )
             } else if report.is_usable() {
-                writeln!(text, "\n{} is sound: a master may start on it", dir.display())
+                writeln!(text, "\n{} is intact: the master can be started", dir.display())
             } else {
                 writeln!(
                     text,
-                    "\n{} is NOT sound: bring this master back with: {remedy}",
+                    "\n{} is NOT intact; to replace its data from the other masters, run: \
+                     {remedy}",
                     dir.display()
                 )
             };
@@ -173,15 +173,15 @@ mod tests {
     fn each_verdict_has_its_exit_code_and_advice() {
         let dir = Path::new("/data");
         for (verdict, code, expected) in [
-            (CheckVerdict::Intact, 0, "/data is sound"),
-            (CheckVerdict::Unfinished, 0, "/data is sound"),
+            (CheckVerdict::Intact, 0, "/data is intact"),
+            (CheckVerdict::Unfinished, 0, "/data is intact"),
             (
                 CheckVerdict::Corrupt,
                 65,
-                "NOT sound: bring this master back with: saltern-master rejoin",
+                "NOT intact; to replace its data from the other masters, run: saltern-master rejoin",
             ),
-            (CheckVerdict::Newer, 78, "a newer version: install that one"),
-            (CheckVerdict::Unreadable, 65, "NOT sound"),
+            (CheckVerdict::Newer, 78, "a newer version of Saltern; install that version"),
+            (CheckVerdict::Unreadable, 65, "NOT intact"),
         ] {
             let report = report(verdict);
             let text = render(&report, dir, Format::Table, "saltern-master rejoin");

@@ -19,15 +19,18 @@ pub struct DataDirLock(
 pub enum DataDirLockError {
     /// Another process holds the lock.
     #[error(
-        "{dir} is in use by a running master or another command of saltern-master: \
-         stop that one first"
+        "{dir} is in use by a running master or another saltern-master command; stop that process \
+         first"
     )]
     InUse {
         /// The data directory.
         dir: PathBuf,
     },
     /// The directory cannot be opened or locked.
-    #[error("{dir}: {source}; the data directory must be one that this user can read and write")]
+    #[error(
+        "cannot lock the data directory {dir}: {source}; check that it exists and that this \
+             user can read and write it"
+    )]
     Directory {
         /// The data directory.
         dir: PathBuf,

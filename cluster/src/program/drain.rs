@@ -27,8 +27,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 pub enum DrainError {
     /// No master responds on the socket.
     #[error(
-        "no master answers on {socket}: {cause}; \
-         is saltern-master running, with this configuration?"
+        "cannot reach the master at {socket}: {cause}; check that saltern-master is running with \
+         this configuration"
     )]
     Unreachable {
         /// The path of the socket.
@@ -41,8 +41,8 @@ pub enum DrainError {
     Refused(ApiError),
     /// The drain or the master's exit did not finish in time.
     #[error(
-        "after {seconds} s it is not done: {waits_for}. It goes on; \
-         ask again, or see `saltern cluster status`"
+        "timed out after {seconds} s waiting for the drain: {waits_for}; the drain continues, so \
+         run the command again or check `saltern cluster status`"
     )]
     TimedOut {
         /// The time that was waited, in seconds.
@@ -85,7 +85,7 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
         while !response.complete {
             if response.waits_for != last_printed {
                 last_printed.clone_from(&response.waits_for);
-                println!("{}", last_printed.as_deref().unwrap_or("under way"));
+                println!("{}", last_printed.as_deref().unwrap_or("the drain is in progress"));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             let dry_run = true;
@@ -97,14 +97,15 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     match tokio::time::timeout(timeout, drained).await {
         Ok(result) => result?,
         Err(_) => {
-            let waits_for = last_printed.unwrap_or_else(|| "it is under way".into());
+            let waits_for = last_printed.unwrap_or_else(|| "it is still in progress".into());
             return Err(DrainError::TimedOut { seconds: timeout.as_secs(), waits_for }.into());
         }
     }
 
     if stay {
         println!(
-            "{} is drained and goes on as a member; take it back with: saltern-master undrain",
+            "{} is drained and still running; to let it accept minions again, run: saltern-master \
+             undrain",
             config.id
         );
         return Ok(());
@@ -119,12 +120,12 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     };
     let timed_out = |_| DrainError::TimedOut {
         seconds: EXIT_TIMEOUT.as_secs(),
-        waits_for: "it has not ended yet".into(),
+        waits_for: "the master has not exited yet".into(),
     };
     tokio::time::timeout(EXIT_TIMEOUT, exited).await.map_err(timed_out)?;
 
     println!(
-        "{} is drained and has ended; after its next start take it back with: \
+        "{} is drained and has stopped; to let it accept minions after its next start, run: \
          saltern-master undrain",
         config.id
     );
@@ -177,7 +178,7 @@ impl LocalApi<'_> {
         };
         let (_status, bytes) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
             .await
-            .map_err(|_| unreachable("no answer in time".into()))?
+            .map_err(|_| unreachable("timed out waiting for a response".into()))?
             .map_err(|cause| unreachable(cause.to_string()))?;
 
         if let Ok(Answer { value, .. }) = serde_json::from_slice::<Answer<T>>(&bytes) {
@@ -187,7 +188,7 @@ impl LocalApi<'_> {
         match serde_json::from_slice::<ApiErrorBody>(&bytes) {
             Ok(ApiErrorBody { error }) => Err(DrainError::Refused(error)),
             Err(error) => Err(unreachable(format!(
-                "it answers with something else ({error}); is it of the same version?"
+                "unexpected response, possibly from another version ({error})"
             ))),
         }
     }

@@ -16,23 +16,25 @@ use std::path::PathBuf;
 
 /// The advice for changing a master's settings if the other masters have no majority without it,
 /// and so cannot give it a new id.
-const REPLACE_ADVICE: &str = "the other masters are too few to enrol it anew, so to change that, \
-                       join a new master with the new values while this one runs, \
-                       and then remove this one (saltern cluster remove)";
+const REPLACE_ADVICE: &str = "to change them, join a new master with the new values while this \
+                              one runs, then remove this one with `saltern cluster remove` (it \
+                              cannot rejoin, because the other masters have no quorum without \
+                              it)";
 
 /// A mismatch between a master's configuration and its data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Mismatch {
     /// The data directory belongs to a different master.
     #[error(
-        "{dir} belongs to the master {owner}, and this one is configured as {configured}: \
-         correct `data_dir`, or set `id: {owner}` if this is that master. \
-         To rename a master, remove it (saltern cluster remove) and join with an empty directory"
+        "{dir} belongs to master {owner}, but this master is configured as {configured}; correct \
+         `data_dir`, or set `id: {owner}` if this is that master (to rename a master, remove it \
+         with `saltern cluster remove` and join with an empty directory)"
     )]
     Owner { dir: PathBuf, owner: String, configured: String },
     /// The cluster knows this master under different addresses, or a different region or zone.
     #[error(
-        "the cluster knows this master with {changes}: configure what the cluster knows; {remedy}"
+        "this master's configuration differs from the values that it joined the cluster with: \
+         {changes}; restore the old values; {remedy}"
     )]
     Settings { changes: String, remedy: String },
 }
@@ -86,8 +88,8 @@ pub fn require_same_settings(
         REPLACE_ADVICE.to_owned()
     } else {
         format!(
-            "or enrol it with the new values while the other masters have a quorum: \
-             {rejoin} --force"
+            "or, to use the new values, run `{rejoin} --force` while the other masters have a \
+             quorum"
         )
     };
 

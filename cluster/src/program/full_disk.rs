@@ -56,7 +56,8 @@ pub async fn wait_for_free_space(config: &Config, credentials: &Credentials) {
             has_warned = true;
             tracing::warn!(
                 reason = %disk_space,
-                "this master waits for room on its disk, and then goes on by itself"
+                "the disk is full, so this master is waiting to start; free up space, and it will \
+                 continue automatically"
             );
         }
 

@@ -50,9 +50,12 @@ use zeroize::Zeroizing;
 /// possible cluster.
 const JOIN_TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
-/// One master of a Saltern cluster.
+/// Set up, run and repair a master of a Saltern cluster
 #[derive(Debug, Parser)]
-#[command(name = "saltern-master", version, about, disable_help_subcommand = true)]
+#[command(name = "saltern-master", version, disable_help_subcommand = true)]
+#[command(after_help = "Examples:\n  saltern-master init --root-key /media/safe/saltern.root\n  \
+                        saltern-master run\n\n\
+                        Use `saltern` to run jobs and to manage a running cluster.")]
 pub struct Arguments {
     #[command(subcommand)]
     command: MasterCommand,
@@ -66,52 +69,68 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum MasterCommand {
     /// Create a new cluster with this machine as its first master, and write its root key
-    #[command(after_help = "Example:\n  saltern-master init --root-key /media/safe/saltern.root")]
+    #[command(
+        after_help = "The root key is encrypted with a passphrase. You need both to restore \
+                            a backup or to recover from the loss of a majority of the masters.\n\n\
+                            Example:\n  saltern-master init --root-key /media/safe/saltern.root"
+    )]
     Init(root_key::NewRootKey),
     /// Join an existing cluster, with a token from `saltern cluster join-token` on one of its
     /// masters
-    #[command(after_help = "The token is read from standard input, or asked for: \
-                            what stands on a command line is seen by every user of the\n\
-                            machine.\n\n\
+    #[command(after_help = "The token is read from standard input, or from a prompt on a \
+                            terminal. It cannot be an argument, because every user of the machine \
+                            could see it.\n\n\
                             Example:\n  ssh m1 saltern cluster join-token --ttl 10m | \
                             saltern-master join")]
     Join {
         #[arg(hide = true)]
         token: Option<String>,
     },
-    /// Run this master until SIGTERM
+    /// Run this master in the foreground until it receives SIGTERM
+    #[command(after_help = "Run `saltern-master init` or `saltern-master join` once before the \
+                            first start. With the packages, use `systemctl start saltern-master` \
+                            instead.\n\n\
+                            Example:\n  saltern-master run --log-level debug")]
     Run,
-    /// Rejoin the cluster under a new id after this master's data was found corrupt; needs no token
-    #[command(after_help = "The other masters give this one a fresh id, \
-                            on proof of its old certificate. All of the suspect\n\
-                            data is moved into DATA_DIR/quarantined-TIME. \
-                            Running it again after any failure is harmless.")]
+    /// Replace this master's corrupt data by rejoining the cluster under a new id, without a token
+    #[command(after_help = "Stop the master first. It proves its identity with its old \
+                            certificate, and the other masters give it a new id. The old data is \
+                            moved to DATA_DIR/quarantined-TIME. If the command fails, it is safe \
+                            to run it again.\n\nExample:\n  saltern-master rejoin")]
     Rejoin {
         /// Rejoin even though no corruption was found
         #[arg(long)]
         force: bool,
     },
-    /// Create a new cluster from a backup archive and the root key, with this machine as its first
-    /// master
-    #[command(after_help = "The archive comes from `saltern snapshot save`, \
-                            the root key from `saltern-master init`. Nothing is\n\
-                            written before every byte of both was checked. \
-                            Minions follow the new cluster without enrolling again; jobs that\n\
-                            were open are cancelled. Run it on one machine only: \
-                            the others join it.")]
+    /// Restore a backup into a new cluster, with this machine as its first master
+    #[command(
+        after_help = "The backup comes from `saltern snapshot save` or from backup_dir, and \
+                            the root key from `saltern-master init`. Both are verified before \
+                            anything is written. Minions switch to the new cluster without \
+                            enrolling again, and unfinished jobs are cancelled. Restore on one \
+                            machine only, then join the other masters to it.\n\n\
+                            Example:\n  saltern-master restore saltern.backup --root-key \
+                            /media/safe/saltern.root"
+    )]
     Restore(restore::RestoreArguments),
-    /// Recover from the permanent loss of a majority of the masters: show this master's data, or
-    /// let it continue alone
+    /// Recover from the permanent loss of a majority of the masters
     #[command(subcommand)]
+    #[command(after_help = "See runbook/quorum-lost.md in the documentation.\n\n\
+                            Example:\n  saltern-master recover plan")]
     Recover(recover::RecoverCommand),
     /// Recreate a lost root key from the parts that a majority of the masters hold
     #[command(subcommand)]
+    #[command(after_help = "Example:\n  saltern-master root-key part")]
     RootKey(root_key::RootKeyCommand),
-    /// Move this master's minions and leadership to other masters, then stop it with exit code 0
-    #[command(after_help = "Minions are asked to move one after the other, \
-                            over the setting drain_spread_ms. A job that runs on them goes\n\
-                            on, and reports through another master. \
-                            Once started again, the master takes no minions until `undrain`.")]
+    /// Move this master's minions and leadership to other masters, then stop it
+    #[command(
+        after_help = "Minions move gradually, over the time in the setting drain_spread_ms. \
+                            Their jobs keep running and report through another master. The master \
+                            stays drained after a restart, until you run `saltern-master \
+                            undrain`.\n\n\
+                            Examples:\n  saltern-master drain\n  saltern-master drain --stay \
+                            --timeout 120"
+    )]
     Drain {
         /// Keep the master running, as a member without minions
         #[arg(long)]
@@ -120,7 +139,8 @@ enum MasterCommand {
         #[arg(long, value_name = "SECONDS", default_value_t = 600)]
         timeout: u64,
     },
-    /// Let this machine's master accept minions again
+    /// Let this master accept minions again after a drain
+    #[command(after_help = "The master must be running.\n\nExample:\n  saltern-master undrain")]
     Undrain,
     /// Internal: resume a master that a failure drill has frozen with SIGSTOP; the master starts
     /// this command itself
@@ -131,8 +151,12 @@ enum MasterCommand {
         /// The delay before resuming, in milliseconds
         after_ms: u64,
     },
-    /// Verify the data directory of a stopped master without changing it. Exits with 0 if it is
-    /// intact, 65 if it is corrupt, and 75 if it is in use
+    /// Verify the data directory of a stopped master without changing it
+    #[command(
+        after_help = "Exits with 0 if the data is intact, 65 if it is corrupt, and 75 if the \
+                            directory is in use.\n\n\
+                            Examples:\n  saltern-master check\n  saltern-master check -o json"
+    )]
     Check {
         /// Format of the report
         #[arg(long, short = 'o', value_enum, default_value = "table")]
@@ -155,9 +179,12 @@ enum MasterCliError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Claim(#[from] DataDirLockError),
-    #[error("cannot go on as the owner of {dir}: {source}; run this command as that user")]
+    #[error("cannot switch to the user that owns {dir}: {source}; run this command as that user")]
     Owner { dir: String, source: std::io::Error },
-    #[error("standard input did not bring the {0}: leave --inputs-on-stdin out")]
+    #[error(
+        "no {0} was received on standard input; do not pass --inputs-on-stdin, which is for \
+             internal use"
+    )]
     NoInput(&'static str),
     #[error(transparent)]
     Mismatch(#[from] enrolled::Mismatch),
@@ -183,25 +210,24 @@ enum MasterCliError {
     Start(#[from] StartError),
     #[error(transparent)]
     Listen(#[from] saltern_api::http::ListenError),
-    #[error("TLS cannot be set up: {0}")]
+    #[error("cannot set up this master's certificates: {0}")]
     Pki(#[from] pki::PkiError),
-    #[error("the data directory cannot be checked: {0}")]
+    #[error("cannot check the data directory: {0}")]
     Unchecked(StoreError),
     #[error(transparent)]
     Disk(#[from] DiskFault),
     #[error(
-        "this master stopped because a write to {dir} failed: {cause}. \
-         Nothing that it acknowledged is lost"
+        "this master stopped because a write to {dir} failed: {cause}; no acknowledged data is \
+         lost, so fix the disk and start it again"
     )]
     Write { dir: String, cause: String },
     #[error(transparent)]
     Needs(#[from] saltern_pubsub::zmq::ResourceShortage),
-    #[error("{path}: {source}")]
+    #[error("cannot access {path}: {source}")]
     File { path: String, source: std::io::Error },
     #[error(
-        "this master is quarantined: {cause}. It does not vote, serve or replicate; \
-         what it holds stays as it is. Bring it back from the other masters, under a fresh id, \
-         with: {remedy}"
+        "this master is quarantined and cannot start: {cause}; to move its data aside and rejoin \
+         the cluster under a new id, run: {remedy}"
     )]
     Quarantined { cause: String, remedy: String },
     #[error("this master stopped: {0}")]
@@ -293,7 +319,10 @@ async fn run_as_owner(
         )
         .await;
         return thawed.map(|()| 0).map_err(|error| {
-            MasterCliError::Core(format!("process {parent} cannot be thawed: {error}"))
+            MasterCliError::Core(format!(
+                "cannot resume process {parent}, which a drill has frozen: \
+                                 {error}; run `kill -CONT {parent}`"
+            ))
         });
     }
 
@@ -369,14 +398,17 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<CommandInputs
 /// see it there.
 fn join_token(argument: Option<String>) -> Result<Zeroizing<String>, MasterCliError> {
     if argument.is_some() {
-        let cause = "every user of this machine sees a token on the command line: \
-                     make another one, and pipe it in (saltern cluster join-token | \
-                     saltern-master join)";
+        let cause = "a join token must not be passed as an argument, where every user of this \
+                     machine can see it; create a new one and pipe it in: saltern cluster \
+                     join-token | saltern-master join";
         return Err(MasterCliError::JoinToken(cause.into()));
     }
 
-    let read_error =
-        |error: std::io::Error| MasterCliError::JoinToken(format!("no token: {error}"));
+    let read_error = |error: std::io::Error| {
+        MasterCliError::JoinToken(format!(
+            "cannot read the join token from standard input: {error}"
+        ))
+    };
     if std::io::stdin().is_terminal() {
         return prompt_secret("Join token: ").map_err(read_error);
     }
@@ -467,8 +499,11 @@ async fn run_subcommand(
             let dir = config.data_dir.clone();
 
             let result = tokio::task::spawn_blocking(move || check::check_data_dir(&dir)).await;
-            let report = result
-                .map_err(|error| MasterCliError::Core(format!("the check ended early: {error}")))?;
+            let report = result.map_err(|error| {
+                MasterCliError::Core(format!(
+                    "the check was aborted by an internal error: {error}; this is a bug"
+                ))
+            })?;
             let report = report.map_err(MasterCliError::Unchecked)?;
             print!(
                 "{}",

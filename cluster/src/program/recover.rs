@@ -18,20 +18,25 @@ use std::sync::Arc;
 /// The two steps of a recovery.
 #[derive(Debug, clap::Subcommand)]
 pub enum RecoverCommand {
-    /// Show this master's data, which survivor to choose and what would be lost; changes nothing
-    #[command(after_help = "Run it on every survivor, with its master stopped, \
-                            and carry the lines that begin with `report` to one of\n\
-                            them: it compares them.\n\n\
-                            Example:\n  saltern-master recover plan --report '{\"cluster\":…}'")]
+    /// Show which surviving master to recover from and what would be lost, without changing
+    /// anything
+    #[command(after_help = "Stop the master and run this command on every surviving master. Each \
+                            prints a line that begins with `report`. To compare the survivors, \
+                            run it again on one of them and pass each of the other lines with \
+                            --report.\n\n\
+                            Examples:\n  saltern-master recover plan\n  saltern-master recover \
+                            plan --report '{\"cluster\":…}'")]
     Plan {
-        /// The report line that another survivor printed
+        /// The report line that another surviving master printed; repeat the option for each one
         #[arg(long = "report", value_name = "LINE")]
         reports: Vec<String>,
     },
-    /// Let this master continue alone with all of its data; the lost masters are refused from then
-    /// on
-    #[command(after_help = "Look at `recover plan` first. \
-                            Running it again after any failure is harmless.")]
+    /// Make this master the cluster's only voter, keeping its data; the other masters must join
+    /// again
+    #[command(after_help = "Run `saltern-master recover plan` first, to see what would be lost. \
+                            If this command fails, it is safe to run it again.\n\n\
+                            Example:\n  saltern-master recover apply --confirm CLUSTER-ID \
+                            --root-key /media/safe/saltern.root")]
     Apply {
         /// The cluster's id, as `recover plan` shows it
         #[arg(long, value_name = "CLUSTER-ID")]
@@ -52,7 +57,10 @@ pub enum RecoverCommand {
 fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     let has_any = TreeKind::ALL.iter().any(|tree| path.join(format!("{tree}.git")).is_dir());
-    has_any.then_some(path).ok_or("name the directory that holds files.git or pillar.git")
+    has_any.then_some(path).ok_or(
+        "this directory contains neither files.git nor pillar.git; pass a \
+                                 copy of another master's `repositories` directory",
+    )
 }
 
 /// Runs `recover plan` or `recover apply` on a blocking thread, prints the result, and returns exit
@@ -98,8 +106,12 @@ pub async fn run(
     };
 
     let joined = tokio::task::spawn_blocking(work).await;
-    let text: Result<String, MasterCliError> = joined
-        .map_err(|error| MasterCliError::Core(format!("the command ended early: {error}")))?;
+    let text: Result<String, MasterCliError> = joined.map_err(|error| {
+        MasterCliError::Core(format!(
+            "the recovery command was aborted by an internal error: {error}; \
+                                 this is a bug, but it is safe to run the command again"
+        ))
+    })?;
     println!("{}", text?);
     Ok(0)
 }

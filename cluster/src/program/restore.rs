@@ -17,25 +17,26 @@ use std::sync::Arc;
 /// The arguments of `saltern-master restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArguments {
-    /// The backup archive, from `saltern snapshot save`
+    /// The backup file, from `saltern snapshot save` or from backup_dir
+    #[arg(value_name = "BACKUP")]
     archive: PathBuf,
-    /// The root key, as `saltern-master init` wrote it
+    /// The root key file that `saltern-master init` wrote
     #[arg(long, value_name = "FILE", required_unless_present = "practice")]
     root_key: Option<PathBuf>,
     /// A file with the root key's passphrase; by default it is read from standard input or prompted
     /// for
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Restore without the root key, to inspect the archive; minions will not connect to such a
+    /// Restore without the root key, to inspect the backup; minions will not connect to such a
     /// cluster
     #[arg(long, conflicts_with_all = ["root_key", "passphrase_file", "replaces"])]
     practice: bool,
-    /// Another cluster whose minions should switch to the new one; the archive's own cluster is
-    /// always included
+    /// Another cluster whose minions should switch to the new one; the cluster that was
+    /// backed up is always included
     #[arg(long, value_name = "CLUSTER-ID")]
     replaces: Vec<ClusterId>,
     /// The generation of the new cluster, which must be higher than any that its minions have seen;
-    /// the default is the archive's plus 1000
+    /// the default is the backup's generation plus 1000
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
 }
@@ -77,8 +78,12 @@ pub async fn run(
     };
 
     let restored = tokio::task::spawn_blocking(work).await;
-    let restored = restored
-        .map_err(|error| MasterCliError::Core(format!("the restore ended early: {error}")))?;
+    let restored = restored.map_err(|error| {
+        MasterCliError::Core(format!(
+            "the restore was aborted by an internal error: {error}; this is a \
+                                 bug, but it is safe to run the command again"
+        ))
+    })?;
     println!("{}", restored?);
     Ok(0)
 }

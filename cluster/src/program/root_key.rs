@@ -41,7 +41,7 @@ pub struct NewRootKey {
 /// The arguments for reading an existing root key: its file and its passphrase.
 #[derive(Debug, clap::Args)]
 pub struct ExistingRootKey {
-    /// The root key, as `saltern-master init` wrote it
+    /// The root key file that `saltern-master init` wrote
     #[arg(long, value_name = "FILE")]
     pub root_key: PathBuf,
     /// A file with the key's passphrase; by default it is read from standard input or prompted for
@@ -53,9 +53,10 @@ pub struct ExistingRootKey {
 #[derive(Debug, clap::Subcommand)]
 pub enum RootKeyCommand {
     /// Print this master's part of the root key, as one line for `root-key write`
-    #[command(after_help = "The parts of a majority of the masters give control of the cluster: \
-                            carry them as you would the root key.\n\
-                            Parts fit together as long as no master comes or goes meanwhile.")]
+    #[command(after_help = "Anyone who has the parts of a majority of the masters controls the \
+                            cluster, so protect them like the root key. Parts can only be \
+                            combined if no master was added or removed between printing them.\n\n\
+                            Example:\n  saltern-master root-key part")]
     Part,
     /// Recreate the root key from the parts of a majority of the masters, read from standard input
     #[command(after_help = "Example:\n  (ssh m1 saltern-master root-key part; \
@@ -92,8 +93,9 @@ impl NewRootKey {
     /// Returns the message that tells the operator how to store the root key.
     pub fn advice(&self) -> String {
         format!(
-            "The root key is in {}. Keep it and its passphrase in a safe, on no master: \
-             restoring a backup and recovering from\na lost majority need it.",
+            "The root key is in {}. Store it and its passphrase in a safe place, not on a \
+             master.\nYou need both to restore a backup or to recover from the loss of a majority \
+             of the masters.",
             self.root_key.display()
         )
     }
@@ -114,8 +116,9 @@ impl NewRootKey {
         if resolve(parent).starts_with(resolve(data_dir)) {
             let file = self.root_key.display();
             let cause = format!(
-                "{file} is in the data directory of this master: \
-                 a copy of that disk would control the cluster"
+                "the root key {file} must not be in this master's data directory, because a copy \
+                 of that disk would give control of the cluster; choose another path for \
+                 --root-key"
             );
             return Err(MasterCliError::RootKey(cause));
         }
@@ -131,7 +134,9 @@ impl NewRootKey {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.root_key);
         let mut file = opened.map_err(|error| {
             if error.kind() == io::ErrorKind::AlreadyExists {
-                "it exists, and may be the root key of another cluster: choose another name".into()
+                "the file already exists and may be the root key of another cluster; choose \
+                 another path for --root-key"
+                    .into()
             } else {
                 error.to_string()
             }
@@ -158,7 +163,7 @@ impl ExistingRootKey {
     pub fn open(&self) -> Result<RootKey, MasterCliError> {
         let refuse = |cause: String| {
             MasterCliError::RootKey(format!(
-                "{}: {cause}; nothing was written",
+                "cannot use the root key {}: {cause}; nothing was written",
                 self.root_key.display()
             ))
         };
@@ -166,8 +171,8 @@ impl ExistingRootKey {
         let read = SystemDisk
             .read(&self.root_key, FILE_BYTES_MAX)
             .map_err(|error| MasterCliError::RootKey(error.to_string()))?;
-        let text = String::from_utf8(read.ok_or_else(|| refuse("there is no such file".into()))?);
-        let text = text.map_err(|_| refuse("it is not text".into()))?;
+        let text = String::from_utf8(read.ok_or_else(|| refuse("file not found".into()))?);
+        let text = text.map_err(|_| refuse("the file is not valid UTF-8 text".into()))?;
         let passphrase =
             read_passphrase(self.passphrase_file.as_deref(), PassphrasePurpose::Existing)?;
         RootKey::open(&text, &passphrase).map_err(|error| refuse(error.to_string()))
@@ -188,7 +193,8 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
         RootKeyCommand::Part => {
             let (number, share) = credentials.shares.newest().ok_or_else(|| {
                 MasterCliError::RootKey(
-                    "this master holds no part of the root key: it does not vote, or not yet"
+                    "this master has no part of the root key, because only voters have one; run \
+                     this command on a voter"
                         .into(),
                 )
             })?;
@@ -217,15 +223,18 @@ pub fn run(config: &Config, command: &RootKeyCommand) -> Result<String, MasterCl
             // cluster's CA.
             let key = combine(&text).map_err(MasterCliError::RootKey)?;
             if key.public_key() != credentials.ca {
-                let cause = "these parts do not make up the root key: \
-                             bring those of a majority of the voters, \
-                             all printed while no master came or went";
+                let cause = "these parts do not combine into the root key; pass the parts of a \
+                             majority of the voters, with no master added or removed between \
+                             printing them";
                 return Err(MasterCliError::RootKey(cause.into()));
             }
 
             let root_key = RootKey { cluster: credentials.cluster, key };
             new.write(&root_key, &passphrase).map_err(|cause| {
-                MasterCliError::RootKey(format!("{}: {cause}", new.root_key.display()))
+                MasterCliError::RootKey(format!(
+                    "cannot write the root key to {}: {cause}",
+                    new.root_key.display()
+                ))
             })?;
             Ok(new.advice())
         }
@@ -253,16 +262,18 @@ fn combine(text: &str) -> Result<Share, String> {
             Some((MasterId(master), Share::from_bytes(&bytes).ok()?))
         };
 
-        let part = parse_line()
-            .ok_or("a line on standard input was not printed by `saltern-master root-key part`")?;
+        let part = parse_line().ok_or(
+            "invalid part of the root key on standard input; pass only the lines that \
+                    `saltern-master root-key part` prints",
+        )?;
         if parts.iter().all(|(master, _)| *master != part.0) {
             parts.push(part);
         }
     }
 
     if parts.is_empty() {
-        return Err("there is no part of the root key on standard input: \
-                    see `saltern-master root-key write --help`"
+        return Err("no part of the root key was found on standard input; see `saltern-master \
+                    root-key write --help`"
             .into());
     }
 
@@ -289,18 +300,23 @@ fn read_passphrase(
 ) -> Result<Zeroizing<String>, MasterCliError> {
     let trimmed = |text: &str| Zeroizing::new(text.trim_end_matches(['\n', '\r']).to_owned());
     if let Some(path) = file {
-        let refuse =
-            |cause: String| MasterCliError::Passphrase(format!("{}: {cause}", path.display()));
+        let refuse = |cause: String| {
+            MasterCliError::Passphrase(format!(
+                "cannot read the passphrase file {}: {cause}",
+                path.display()
+            ))
+        };
         let bytes =
             SystemDisk.read(path, TEXT_BYTES_MAX).map_err(|error| refuse(error.to_string()))?;
-        let text = String::from_utf8(bytes.ok_or_else(|| refuse("there is no such file".into()))?);
-        let text = Zeroizing::new(text.map_err(|_| refuse("it is not text".into()))?);
+        let text = String::from_utf8(bytes.ok_or_else(|| refuse("file not found".into()))?);
+        let text =
+            Zeroizing::new(text.map_err(|_| refuse("the file is not valid UTF-8 text".into()))?);
         return Ok(trimmed(&text));
     }
 
     let read_error = |error: io::Error| {
         MasterCliError::Passphrase(format!(
-            "no passphrase: {error}; give one with --passphrase-file"
+            "cannot read the root key's passphrase: {error}; pass it with --passphrase-file"
         ))
     };
 
@@ -317,9 +333,9 @@ fn read_passphrase(
 
     let entered =
         prompt_secret("Passphrase for the root key (12 bytes or more): ").map_err(read_error)?;
-    if *prompt_secret("The same again: ").map_err(read_error)? != *entered {
+    if *prompt_secret("Repeat the passphrase: ").map_err(read_error)? != *entered {
         return Err(MasterCliError::Passphrase(
-            "the two passphrases differ: nothing was written".into(),
+            "the two passphrases differ, so nothing was written; run the command again".into(),
         ));
     }
 

@@ -110,8 +110,9 @@ pub async fn run(
 
     // Build the runtimes and the real dependencies of the node. `drill` lets an operator inject
     // faults on purpose, to rehearse an outage.
-    let isolation = Isolation::start()
-        .map_err(|error| MasterCliError::Core(format!("it cannot start its threads: {error}")))?;
+    let isolation = Isolation::start().map_err(|error| {
+        MasterCliError::Core(format!("cannot start this master's worker threads: {error}"))
+    })?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (dependencies, proxy) =
         build_dependencies(&config, &credentials, limits, &isolation, &drill)?;
@@ -187,7 +188,7 @@ pub async fn run(
         profile = tasks::wait_for_restart_turn(&node.consensus) => {
             tracing::info!(
                 %profile,
-                "the cluster has another profile: this process starts anew to run with it"
+                "the cluster's timing profile has changed; this master is restarting to apply it"
             );
             // The API holds a handle to the tables, which are flushed only when they are closed.
             // Without the flush, the next process would read the old profile and restart forever.
@@ -205,9 +206,13 @@ pub async fn run(
     if let Some(NodeError::Disk(cause) | NodeError::Core(cause)) = &failure
         && StoreError::is_full_message(cause)
     {
-        tracing::warn!("a write met a full disk: this master starts anew by itself");
+        tracing::warn!(
+            "a write failed because the disk is full; this master is restarting and \
+                        will wait for free space (see runbook/disk-full.md in the documentation)"
+        );
         let error = full_disk::restart();
-        tracing::error!(%error, "this master cannot start anew");
+        tracing::error!(%error, "cannot restart this master after its disk filled up; free up \
+                                 space and start it again");
     }
 
     // Leave the cluster in an orderly way, unless the node has failed.
@@ -232,7 +237,9 @@ pub async fn run(
         Some(NodeError::Core(cause)) => {
             // Raft only reports that storage failed. Probing the disk may reveal why.
             require_writable(&config.data_dir)?;
-            Err(MasterCliError::Core(format!("this master cannot go on: {cause}")))
+            Err(MasterCliError::Core(format!(
+                "this master stopped because of a fatal error: {cause}"
+            )))
         }
 
         // The data needs a newer version of the program.
@@ -294,7 +301,7 @@ fn web_ui_hosts(config: &Config) -> Vec<String> {
 fn restart_in_place() -> MasterCliError {
     let error = outage::exec_again(None);
     MasterCliError::Core(format!(
-        "this master stopped in order to start anew, and does not start again by itself: {error}"
+        "this master stopped in order to restart, but the restart failed: {error}; start it again"
     ))
 }
 
@@ -316,7 +323,8 @@ async fn quarantine(
 
     if let Err(error) = quarantine.write(&SystemDisk, &config.data_dir) {
         // The master exits anyway, and its next start will find the same corruption.
-        tracing::error!(%error, "the quarantine cannot be written down");
+        tracing::error!(%error, "cannot write the quarantine marker to the data directory; check \
+                                 the disk before you run `saltern-master rejoin`");
     }
     announce_quarantine(config, credentials, &quarantine.cause, remedy).await
 }
@@ -334,7 +342,8 @@ async fn announce_quarantine(
         master = %credentials.master,
         cause,
         remedy,
-        "this master is quarantined and takes no part"
+        "this master is quarantined because its data cannot be trusted; run the command in \
+         `remedy` to rejoin the cluster"
     );
     let status = format!("quarantined: {cause}; run `{remedy}`");
 
@@ -352,10 +361,16 @@ async fn announce_quarantine(
             ));
             mesh.update_addresses(&master_list);
             let told = notify_peers(&mesh, &master_list, credentials.master, cause).await;
-            tracing::info!(told, "told the other masters");
+            tracing::info!(told, "notified the other masters that this master is quarantined");
         }
-        (Err(error), _) => tracing::warn!(%error, "the other masters cannot be told"),
-        (_, Err(error)) => tracing::warn!(%error, "the other masters cannot be told"),
+        (Err(error), _) => {
+            tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
+                                 they will see it as unreachable")
+        }
+        (_, Err(error)) => {
+            tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
+                                 they will see it as unreachable")
+        }
     }
 
     MasterCliError::Quarantined { cause: cause.into(), remedy: remedy.into() }
@@ -382,7 +397,7 @@ fn connection_limits(config: &Config) -> Result<ConnectionLimits, MasterCliError
     tracing::info!(
         connections,
         descriptors,
-        "connections of minions that each of the two ports has room for"
+        "set the limit on minion connections for each of publish_port and ret_port"
     );
     Ok(limits)
 }

@@ -50,7 +50,11 @@ pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infal
             }
             Ok(Err(cause)) => {
                 // A probed task has exited, so the master's `run` function is about to exit too.
-                tracing::debug!(cause, "no sign of life");
+                tracing::debug!(
+                    cause,
+                    "a monitored task has exited, so the systemd watchdog is not \
+                                 notified"
+                );
                 tokio::time::sleep(interval).await;
             }
 
@@ -62,7 +66,8 @@ pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infal
                 tracing::warn!(
                     %since,
                     within_ms = interval.as_millis(),
-                    "a loop of this master does not answer: systemd is not told that it is alive"
+                    "an internal task of this master is not responding; systemd's watchdog will \
+                     restart the master if this continues"
                 );
             }
         }
@@ -86,12 +91,12 @@ async fn probe_liveness(api: &Api, sessions: Option<&Handle>) -> Result<(), Stri
 fn status_line(api: &Api) -> String {
     let quorum = api.consensus.quorum();
     let role = match quorum.leader {
-        _ if !quorum.contact => "no contact to a majority".to_owned(),
-        Some(leader) if leader == api.consensus.id() => format!("leads in term {}", quorum.term),
-        Some(leader) => format!("follows master {leader} in term {}", quorum.term),
-        None => format!("no leader in term {}", quorum.term),
+        _ if !quorum.contact => "no quorum".to_owned(),
+        Some(leader) if leader == api.consensus.id() => format!("leader in term {}", quorum.term),
+        Some(leader) => format!("following master {leader} in term {}", quorum.term),
+        None => format!("no leader (term {})", quorum.term),
     };
 
     let minions = api.presence.sessions_of(api.consensus.id()).unwrap_or(0);
-    format!("{role}; {minions} minions here; revision {}", api.consensus.revision())
+    format!("{role}; minions connected: {minions}; log index {}", api.consensus.revision())
 }

@@ -97,7 +97,10 @@ fn id(keys: &MasterKeys, hostname: &str) -> Result<String, ConfigError> {
 
     match Name::parse(&hostname.to_lowercase()) {
         Ok(name) => Ok(name.0),
-        Err(cause) => contradiction(format!("the host name makes no id: {cause}; set `id`")),
+        Err(cause) => contradiction(format!(
+            "cannot use the host name as this master's id: {cause}; set `id` \
+                                 in master.yaml"
+        )),
     }
 }
 
@@ -112,7 +115,10 @@ fn advertised_host(
         None if interface.is_unspecified() => match Host::parse(hostname) {
             Ok(host) => host.0,
             Err(cause) => {
-                return contradiction(format!("no host to advertise: {cause}; set `advertise`"));
+                return contradiction(format!(
+                    "cannot advertise this machine's host name to minions and \
+                                 masters: {cause}; set `advertise` in master.yaml"
+                ));
             }
         },
         None => interface.to_string(),
@@ -140,7 +146,8 @@ fn mesh_address(
 fn require_reachable(key: &str, host: &str) -> Result<(), ConfigError> {
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
         return contradiction(format!(
-            "others cannot reach the host {host}: set `{key}` to a real address"
+            "`{key}` is the wildcard address {host}, which other machines cannot connect to; set \
+             `{key}` to this master's host name or IP address"
         ));
     }
     Ok(())
@@ -166,7 +173,7 @@ fn ports(keys: &MasterKeys) -> Result<Ports, ConfigError> {
     for (index, (name, number)) in named.iter().enumerate() {
         if let Some((other, _)) = named[..index].iter().find(|(_, taken)| taken == number) {
             return contradiction(format!(
-                "{other} and {name} are both {number}: give each its own port"
+                "`{other}` and `{name}` are both {number}; give each its own port"
             ));
         }
     }
@@ -191,9 +198,9 @@ fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
         && election_ms_max > election_ms_min;
     if !is_valid {
         return contradiction(format!(
-            "heartbeat_ms {heartbeat_ms}, election_ms_min {election_ms_min}, election_ms_max \
-             {election_ms_max}: an election takes at least two heartbeats, and the maximum lies \
-             above the minimum"
+            "inconsistent Raft timing (heartbeat_ms {heartbeat_ms}, election_ms_min \
+             {election_ms_min}, election_ms_max {election_ms_max}); election_ms_min must be at \
+             least twice heartbeat_ms, and election_ms_max must be greater than election_ms_min"
         ));
     }
 
@@ -204,8 +211,8 @@ fn timing(keys: &MasterKeys) -> Result<Timing, ConfigError> {
         && let Some(same) = Profile::from_timing(timing)
     {
         return contradiction(format!(
-            "heartbeat_ms, election_ms_min and election_ms_max amount to the profile {same}: \
-             remove them, and set `profile: {same}` instead"
+            "heartbeat_ms, election_ms_min and election_ms_max have the same values as the \
+             profile {same}; remove them and set `profile: {same}` instead"
         ));
     }
 
@@ -222,7 +229,8 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
     let Some(dir) = &keys.backup_dir else {
         if keys.backup_every_seconds.is_some() || keys.backup_keep.is_some() {
             return contradiction(
-                "backup_every_seconds and backup_keep have no effect without `backup_dir`: set it",
+                "backup_every_seconds and backup_keep have no effect without `backup_dir`; set \
+                 `backup_dir` or remove them",
             );
         }
         return Ok(None);
@@ -232,7 +240,8 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
     let keep = keys.backup_keep.unwrap_or(24) as usize;
     if every.is_zero() || keep == 0 {
         return contradiction(
-            "backup_every_seconds and backup_keep are at least 1: leave `backup_dir` out for none",
+            "backup_every_seconds and backup_keep must be at least 1; to turn off scheduled \
+             backups, remove them and `backup_dir`",
         );
     }
 

@@ -73,7 +73,10 @@ impl SourcesConfig {
                 && !self.fileserver_backend.is_empty()
                 && !self.fileserver_backend.contains(&backend)
             {
-                return Err(format!("{key} has no effect: add `{name}` to fileserver_backend"));
+                return Err(format!(
+                    "`{key}` has no effect because its backend is not enabled; add \
+                                 `{name}` to fileserver_backend"
+                ));
             }
         }
 
@@ -81,7 +84,8 @@ impl SourcesConfig {
         if let Some(dir) = dirs.find(|dir| dir.is_relative() || dir.to_string_lossy().contains('*'))
         {
             return Err(format!(
-                "{} cannot be watched: name a directory by its absolute path",
+                "cannot watch {}: a directory in file_roots or pillar_roots must be an absolute \
+                 path without `*`",
                 dir.display()
             ));
         }
@@ -92,21 +96,21 @@ impl SourcesConfig {
             let LinkPolicy { roots, targets, option } = self.links(tree);
             if let Some(target) = targets.iter().find(|target| target.is_relative()) {
                 return Err(format!(
-                    "{option} has the relative path {}: make it absolute",
+                    "`{option}` contains the relative path {}; use an absolute path",
                     target.display()
                 ));
             }
 
             if roots.is_empty() && !targets.is_empty() {
                 return Err(format!(
-                    "{option} has no effect, because this master watches no directory of {tree}: \
+                    "`{option}` has no effect because this master watches no directory of {tree}; \
                      remove it"
                 ));
             }
         }
 
         if self.update_interval.is_zero() {
-            return Err("gitfs_update_interval is 0: give it at least 1 second".into());
+            return Err("gitfs_update_interval is 0; set it to at least 1 (seconds)".into());
         }
 
         Ok(())

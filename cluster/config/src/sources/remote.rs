@@ -99,15 +99,18 @@ impl TryFrom<Value> for RemoteEntry {
         }
 
         let only = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
-        let (head, options) =
-            only.ok_or("a remote is a URL, or a URL with a colon and a list of options")?;
+        let (head, options) = only.ok_or(
+            "invalid git remote; write a URL, or a URL followed by a colon and a list \
+                        of options",
+        )?;
         let options = merge_lists(options);
         if let Some(key) =
             ["password", "privkey"].into_iter().find(|key| options.get(key).is_some())
         {
             return Err(format!(
-                "any master may need `{key}`: store it with `saltern secret set NAME`, \
-                 and write `{key}_secret: NAME`"
+                "a git remote cannot have `{key}` in the configuration file, because every master \
+                 needs it; store it with `saltern secret set NAME` and write `{key}_secret: \
+                 NAME`"
             ));
         }
 
@@ -137,7 +140,9 @@ impl RemoteEntry {
     /// Fails if the entry has the option `env`, or if its URL or options are invalid.
     pub fn for_files(self, defaults: RemoteOptions) -> Result<Remote, String> {
         if self.options.env.is_some() {
-            return Err("`env` is an option of git_pillar: in gitfs_remotes, use `saltenv`".into());
+            return Err("the option `env` is only valid in git_pillar; in gitfs_remotes, use \
+                        `saltenv`"
+                .into());
         }
 
         let options = RemoteOptions {
@@ -160,7 +165,7 @@ impl RemoteEntry {
         let (branch, url) = self
             .head
             .split_once(' ')
-            .ok_or("an item of git_pillar has no branch: write BRANCH URL")?;
+            .ok_or("an item of git_pillar has no branch; write it as BRANCH URL")?;
 
         // Restrict the remote to the one environment that its branch serves: `env` if that is set,
         // and otherwise `base` or the name of the branch.
@@ -196,7 +201,8 @@ impl Remote {
             && (scheme.starts_with("http") || user.contains(':'))
         {
             return Err(format!(
-                "the URL of a remote at {host} has credentials: use `user` and `password_secret`"
+                "the URL of the git remote at {host} contains credentials; remove them and use \
+                 the options `user` and `password_secret`"
             ));
         }
 
@@ -207,13 +213,14 @@ impl Remote {
             || !(url.contains(':') || url.starts_with('/'))
         {
             return Err(format!(
-                "{url:?} is no URL of a git repository: use https://, ssh://, git:// or file://"
+                "invalid git repository URL {url:?}; use https://, ssh://, git:// or file://"
             ));
         }
 
         if options.password_secret.is_some() && scheme != "https" && !options.insecure_auth {
             return Err(format!(
-                "{url} would get its password in clear: use https://, or `insecure_auth: true`"
+                "the password for {url} would be sent unencrypted; use https://, or set \
+                 `insecure_auth: true` to allow this"
             ));
         }
 
@@ -222,7 +229,9 @@ impl Remote {
         let environment_paths =
             options.saltenv.values().flat_map(|location| [&location.root, &location.mountpoint]);
         for path in environment_paths.chain([&options.root, &options.mountpoint]).flatten() {
-            split_path(path).map_err(|error| format!("{url}: {error}"))?;
+            split_path(path).map_err(|error| {
+                format!("invalid root or mountpoint for the git remote {url}: {error}")
+            })?;
         }
 
         Ok(Self { url: url.into(), options })
@@ -244,7 +253,10 @@ mod tests {
         for url in ["https://ada:hunter2@git.test/salt", "https://hunter2@git.test/salt"] {
             let error = parse(json!(url)).unwrap_err();
 
-            assert!(error.contains("has credentials") && !error.contains("hunter2"), "{error}");
+            assert!(
+                error.contains("contains credentials") && !error.contains("hunter2"),
+                "{error}"
+            );
         }
         assert!(parse(json!("ssh://git@git.test/salt")).is_ok());
     }
@@ -253,7 +265,7 @@ mod tests {
     fn a_url_that_git_would_read_as_an_option_is_refused() {
         let error = parse(json!("--upload-pack=evil:x")).unwrap_err();
 
-        assert!(error.contains("is no URL of a git repository"), "{error}");
+        assert!(error.contains("invalid git repository URL"), "{error}");
     }
 
     #[test]
@@ -263,7 +275,7 @@ mod tests {
             parse(json!({"http://git.test/salt": options}))
         };
 
-        assert!(with(false).unwrap_err().contains("would get its password in clear"));
+        assert!(with(false).unwrap_err().contains("would be sent unencrypted"));
         assert!(with(true).is_ok());
     }
 

@@ -293,7 +293,12 @@ impl RejectionLog {
 
         let suppressed = limiter.record_report(kind, who, now);
         drop(limiter);
-        tracing::warn!(kind, who, suppressed, "noticed");
+        tracing::warn!(
+            kind,
+            who,
+            suppressed,
+            "refused or limited a client that exceeded a limit or broke a rule; if this repeats, check the client named in `who`"
+        );
         self.publish(kind, who, suppressed, data);
     }
 

@@ -29,7 +29,7 @@ pub enum WorkerPoolError {
     #[error(transparent)]
     Full(#[from] QueueFull),
     /// The runtime is shutting down.
-    #[error("this master is stopping: ask another one")]
+    #[error("this master is shutting down; try another master")]
     Stopped,
 }
 

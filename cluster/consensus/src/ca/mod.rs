@@ -27,7 +27,7 @@ use saltern_wire::api::{ApiError, ApiErrorCode};
 /// The error for a CA signature that no majority of the masters contributed to. It holds the
 /// reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a majority of the masters did not sign with the CA's key: {0}")]
+#[error("cannot sign with the cluster's CA key, which needs a majority of the masters: {0}")]
 pub struct CaSigningError(pub String);
 
 impl From<CaError> for CaSigningError {
@@ -46,7 +46,7 @@ impl From<CaSigningError> for ApiError {
     fn from(error: CaSigningError) -> Self {
         Self::new(
             ApiErrorCode::Busy,
-            format!("{error}; try again, the same request is harmless to repeat"),
+            format!("{error}; check `saltern cluster status` and try again, which is safe"),
         )
     }
 }

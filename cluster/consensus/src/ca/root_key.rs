@@ -63,20 +63,21 @@ pub struct RootKey {
 pub enum RootKeyError {
     /// The passphrase is too short or too long.
     #[error(
-        "the passphrase has {found} bytes: use {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX}"
+        "the root key's passphrase must be {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX} bytes \
+         long, not {found}"
     )]
     Passphrase {
         /// The length of the passphrase, in bytes.
         found: usize,
     },
     /// The text is not a valid root key file.
-    #[error("this is not a root key that `saltern-master init` wrote: {0}")]
+    #[error("invalid root key file: {0}; use the file that `saltern-master init` wrote")]
     Malformed(String),
     /// Decryption failed, because the passphrase is wrong or the file was modified.
-    #[error("the root key does not open: the passphrase is wrong, or the file was changed")]
+    #[error("cannot decrypt the root key: the passphrase is wrong, or the file was modified")]
     Decryption,
     /// The key derivation failed.
-    #[error("the passphrase cannot be turned into a key: {0}")]
+    #[error("cannot derive an encryption key from the root key's passphrase: {0}")]
     Derivation(String),
 }
 
@@ -139,7 +140,7 @@ impl RootKey {
             serde_json::from_str(text).map_err(|error| malformed(error.to_string()))?;
         if file.saltern_root_key != FORMAT {
             return Err(malformed(format!(
-                "it has format {}, this build reads {FORMAT}",
+                "the file has format {}, but this version of Saltern reads format {FORMAT}",
                 file.saltern_root_key
             )));
         }
@@ -147,7 +148,7 @@ impl RootKey {
         // Reject excessive costs before running Argon2 with them.
         if file.memory_kib > MEMORY_KIB_MAX || file.passes > PASSES_MAX {
             return Err(malformed(format!(
-                "it asks for {} KiB and {} passes",
+                "its key derivation settings ({} KiB of memory, {} passes) exceed the limits",
                 file.memory_kib, file.passes
             )));
         }
@@ -167,13 +168,18 @@ impl RootKey {
 
         // The decrypted bytes must be the key whose fingerprint the file records.
         let plaintext = Zeroizing::new(
-            plaintext.as_slice().try_into().map_err(|_| malformed("it is not 32 bytes".into()))?,
+            plaintext
+                .as_slice()
+                .try_into()
+                .map_err(|_| malformed("the decrypted key is not 32 bytes long".into()))?,
         );
 
         // `Share` is the type of any secret signing key. Here it holds the whole CA key.
         let key = Share::from_bytes(&plaintext).map_err(|error| malformed(error.to_string()))?;
         if key.public_key().fingerprint() != file.ca_fingerprint {
-            return Err(malformed("its key is not the one it names".into()));
+            return Err(malformed(
+                "the decrypted key does not match the CA fingerprint in the file".into(),
+            ));
         }
 
         Ok(Self { cluster: file.cluster, key })

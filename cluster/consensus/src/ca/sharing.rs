@@ -203,7 +203,8 @@ pub async fn reshare_among(
 
     if candidates.len() < dealers_needed {
         return Err(CaError::Unavailable(format!(
-            "{} holders of the CA's key answer and {dealers_needed} are needed",
+            "cannot redistribute the CA key: too few of the masters that hold a share of it \
+             responded ({}, need {dealers_needed}); check `saltern cluster status`",
             candidates.len()
         )));
     }
@@ -228,7 +229,7 @@ pub async fn reshare_among(
                 shares.push((holder, public))
             }
             Ok(_) => errors
-                .push(format!("master {holder}: its share does not fit the dealers' commitments")),
+                .push(format!("master {holder}: its new share of the CA key failed verification")),
             Err(FormShareError::Holder(reason)) => {
                 errors.push(format!("master {holder}: {reason}"))
             }
@@ -255,7 +256,8 @@ pub async fn reshare_among(
         && candidates.iter().filter(|dealer| !suspects.contains(**dealer)).count() >= dealers_needed
     {
         return Err(CaError::Unavailable(format!(
-            "the CA's key has to be dealt by other masters ({})",
+            "cannot redistribute the CA key from the chosen masters ({}); the next attempt will \
+             use others",
             errors.join("; ")
         )));
     }
@@ -267,8 +269,8 @@ pub async fn reshare_among(
         let desired_count = desired.len();
         let reasons = errors.join("; ");
         return Err(CaError::Unavailable(format!(
-            "{formed_count} of {desired_count} masters hold their new share of the CA's key, \
-             {threshold} are needed ({reasons})"
+            "cannot redistribute the CA key: only {formed_count} of {desired_count} masters \
+             stored their new share, need {threshold} ({reasons})"
         )));
     }
 
@@ -276,7 +278,12 @@ pub async fn reshare_among(
     propose(consensus, SecretCommand::Shared { holders: Holders { number, threshold, shares } })
         .await?;
     consensus.signer().dealer_failures().clear();
-    tracing::info!(number, masters, threshold, "the CA's key is shared out anew");
+    tracing::info!(
+        number,
+        masters,
+        threshold,
+        "redistributed the shares of the CA key among the voters"
+    );
     Ok(())
 }
 
@@ -362,7 +369,10 @@ async fn record_dealer_fault(
 
     match fault {
         DealerFault::Unavailable(cause) => {
-            format!("master {witness} got nothing from the dealer {dealer}: {cause}")
+            format!(
+                "master {witness} did not receive its part of the CA key from master \
+                     {dealer}: {cause}"
+            )
         }
         DealerFault::Wrong => {
             if SuspectDealers::read(consensus)
@@ -371,18 +381,20 @@ async fn record_dealer_fault(
                 tracing::warn!(
                     %dealer,
                     %witness,
-                    "a master dealt a wrong part of the CA's key: see `saltern doctor`"
+                    "a master sent an invalid part of the CA key and may be faulty or \
+                     compromised; run `saltern doctor`"
                 );
                 if let Err(error) = propose(consensus, SecretCommand::Accuse(accusation)).await {
                     let cause = error.to_string();
                     tracing::warn!(
                         %dealer,
                         cause,
-                        "the report of a wrong part is not in the audit log"
+                        "cannot record in the audit log that a master sent an invalid part of the \
+                         CA key; check that master with `saltern doctor`"
                     );
                 }
             }
-            format!("master {witness} got a wrong part from the dealer {dealer}")
+            format!("master {witness} received an invalid part of the CA key from master {dealer}")
         }
     }
 }
@@ -425,7 +437,8 @@ pub async fn make_dealer_commitment(
         > MASTERS_MAX
     {
         return Err(CaError::Rejected(format!(
-            "a sharing of the CA's key is among at most {MASTERS_MAX} masters"
+            "refused to split the CA key among more than {MASTERS_MAX} masters, the limit for a \
+             cluster"
         )));
     }
 
@@ -433,7 +446,8 @@ pub async fn make_dealer_commitment(
     let current = custody(consensus)?.holders;
     if current.number != from {
         return Err(CaError::Rejected(format!(
-            "the sharing {} of the CA's key is in force, not {from}",
+            "refused an outdated request to redistribute the CA key: the current key distribution \
+             is number {}, not {from}",
             current.number
         )));
     }
@@ -454,7 +468,7 @@ fn own_share(consensus: &Consensus, current: &Holders) -> Result<Share, CaError>
     let share = consensus.signer().share(current.number)?;
     if current.share_of(consensus.id()) != Some(share.public_key()) {
         return Err(CaError::Share(format!(
-            "this master's share of the sharing {} is damaged",
+            "this master's share of the CA key (distribution {}) is corrupt; run `saltern doctor`",
             current.number
         )));
     }
@@ -543,7 +557,9 @@ pub async fn form_own_share(
 
     // `stored` is nested: the disk task can fail to run, and the write itself can fail.
     stored.and_then(|stored| stored).map_err(|error| {
-        FormShareError::Holder(format!("a share of the CA's key cannot be kept on disk: {error}"))
+        FormShareError::Holder(format!(
+            "cannot write this master's share of the CA key to disk: {error}"
+        ))
     })?;
     Ok(share.public_key())
 }
@@ -605,7 +621,8 @@ pub async fn deal_part(
     let (sharing, custody) = sharing_in_progress(consensus, number).await?;
     if !sharing.dealers.contains(&consensus.id()) || !sharing.holders.contains(&holder) {
         return Err(CaError::Rejected(format!(
-            "the sharing {number} is not between this master and {holder}"
+            "refused to send a part of the CA key to master {holder}: key distribution {number} \
+             does not include both masters"
         )));
     }
 
@@ -618,7 +635,8 @@ pub async fn deal_part(
         .collect();
     if !holders_match_voters(&sharing.holders, &consensus.group().leader_state().voters, &listed) {
         return Err(CaError::Rejected(format!(
-            "the holders of the sharing {number} are not the voters that this master knows"
+            "refused to send a part of the CA key: the recipients of key distribution {number} \
+             are not the voters that this master knows"
         )));
     }
 
@@ -644,7 +662,8 @@ async fn sharing_in_progress(
     match custody.sharing.clone() {
         Some(sharing) if sharing.number == number => Ok((sharing, custody)),
         Some(_) | None => Err(CaError::Rejected(format!(
-            "the sharing {number} of the CA's key is over, or was replaced by another one"
+            "distribution {number} of the CA key has already finished or was replaced by a newer \
+             one; no action is needed"
         ))),
     }
 }
@@ -673,7 +692,7 @@ pub async fn erase_old_shares(consensus: &Consensus) {
         .run(move || shares.retain(&|stored| stored >= number))
         .await;
     if let Err(error) = erased.and_then(|erased| erased) {
-        tracing::warn!(%error, "an old share of the CA's key is still on the disk; trying again");
+        tracing::warn!(%error, "cannot delete an old share of the CA key from disk; retrying");
     }
 }
 

@@ -150,14 +150,15 @@ impl ProposalAttempts<'_> {
             Ok(Response::Proposed(outcome)) => outcome,
             // The leader dropped it unprocessed.
             Ok(Response::Failed(cause)) => {
-                tracing::debug!(%leader, cause, "the leader did not take a proposal");
+                tracing::debug!(%leader, cause, "the leader did not accept a forwarded write; retrying");
                 Err(ProposeRefusal::NotLeader(None))
             }
             Ok(other) => {
                 tracing::warn!(
                     %leader,
                     ?other,
-                    "the leader answered a proposal with something else"
+                    "the leader sent an unexpected response to a write, so its outcome is \
+                     unknown; check that all masters run the same version"
                 );
                 Err(ProposeRefusal::Unknown)
             }
@@ -173,23 +174,29 @@ impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         let (code, message) = match error {
             ProposeError::NoDiskSpace(disk) => {
-                return Self::new(ApiErrorCode::Busy, format!("{disk}; nothing was written"));
+                return Self::new(
+                    ApiErrorCode::Busy,
+                    format!("write refused: {disk}; nothing was written"),
+                );
             }
             ProposeError::NoQuorum => (
                 ApiErrorCode::NoQuorum,
-                "no quorum: this master reaches no majority of the masters; \
-                 nothing was written, try again",
+                "no quorum: this master cannot reach a majority of the voters; nothing was \
+                 written, so check `saltern cluster status` and try again",
             ),
             ProposeError::Unknown => (
                 ApiErrorCode::Unknown,
-                "the outcome is unknown: ask again under the same request id to find out",
+                "the outcome is unknown: the write may or may not have been committed; repeat it \
+                 with the same request id (--request-id), which never applies it twice",
             ),
-            ProposeError::Busy => {
-                (ApiErrorCode::Busy, "too much waits already; nothing was written, try again")
-            }
+            ProposeError::Busy => (
+                ApiErrorCode::Busy,
+                "this master has too many writes waiting; nothing was written, so \
+                                 try again shortly",
+            ),
             ProposeError::Stopped => (
                 ApiErrorCode::NoQuorum,
-                "this master is stopping; nothing was written, ask another one",
+                "this master is stopping; nothing was written, so try another master",
             ),
         };
 

@@ -79,7 +79,10 @@ impl Consensus {
     pub async fn run_confirmations(self) {
         let queue = self.0.confirmations.receiver.lock().take();
         let Some(mut queue) = queue else {
-            tracing::error!("confirmations were started twice: the first ones go on");
+            tracing::error!(
+                "the task that confirms reads with a quorum was started twice; this \
+                             is a harmless bug, please report it"
+            );
             return;
         };
 

@@ -117,7 +117,13 @@ impl Consensus {
         if within_limit {
             let name = truncate_audit_text(name);
             let reason = truncate_audit_text(&failure.message);
-            tracing::warn!(who, name, reason, "refused a machine that wants to be a master");
+            tracing::warn!(
+                who,
+                name,
+                reason,
+                "refused a machine's request to join the cluster as a master; if \
+                                 you did not expect it, find out who sent it"
+            );
 
             // The audit entry needs an actor, so name the refused machine and give it the lowest
             // role.
@@ -131,7 +137,8 @@ impl Consensus {
         let note = Command::Audit(AuditCommand::Note { action, target, outcome: Some(reason) });
         let write = ProposeRequest::control(note).on_behalf_of(actor).within(AUDIT_WRITE_TIMEOUT);
         if let Err(error) = self.propose(write).await {
-            tracing::warn!(%error, "a refusal is not in the audit log");
+            tracing::warn!(%error, "cannot record a refused request in the audit log; the request \
+                                 was still refused");
         }
     }
 

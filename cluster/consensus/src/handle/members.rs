@@ -74,7 +74,10 @@ impl Consensus {
         let (Ok(received), Ok(in_credentials)) =
             (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
-            tracing::warn!("a master list was shown that the cluster's CA did not sign");
+            tracing::warn!(
+                "ignored a master list from another master because the cluster's CA \
+                            did not sign it; if this repeats, run `saltern doctor`"
+            );
             return;
         };
 

@@ -94,7 +94,7 @@ pub enum ProposeError {
     #[error("no quorum")]
     NoQuorum,
     /// The proposal may or may not be committed. It is safe to retry with the same request id.
-    #[error("the outcome is unknown")]
+    #[error("the outcome is unknown: the write may or may not have been committed")]
     Unknown,
     /// Too many proposals are already waiting. Nothing was written.
     #[error("busy")]
@@ -363,7 +363,8 @@ impl Consensus {
             },
             Ok(Err(GroupError::NotLeader(leader))) => Err(ProposeRefusal::NotLeader(leader)),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "a proposal's outcome is unknown");
+                tracing::debug!(%error, "the outcome of a write is unknown: it may or may not have been \
+                                 committed");
                 Err(ProposeRefusal::Unknown)
             }
             Err(_) => Err(ProposeRefusal::Unknown),

@@ -88,7 +88,7 @@ impl Caller {
         tokio::pin!(deadline);
         let connection = tokio::select! {
             connection = self.get_or_connect(mesh, timeout) => connection?,
-            () = &mut deadline => return Err(self.unreachable("dialling took too long")),
+            () = &mut deadline => return Err(self.unreachable("timed out while connecting")),
         };
 
         // Register for the response before queuing the request, so that it cannot be missed.
@@ -103,7 +103,10 @@ impl Caller {
         // A full send queue means that the peer is not reading.
         if connection.outgoing.try_send(body.into()).is_err() {
             connection.unregister(number);
-            return Err(self.unreachable("the connection does not drain"));
+            return Err(self.unreachable(
+                "the send queue is full because that master is not reading from \
+                                 the connection",
+            ));
         }
 
         let unanswered = |cause: String| MeshError::Unanswered { to: self.to, cause };
@@ -122,7 +125,7 @@ impl Caller {
                         connection.closed.cancel();
                     }
                 }
-                Err(unanswered(format!("no reply within {timeout:?}")))
+                Err(unanswered(format!("timed out after {}", saltern_wire::time::human(timeout))))
             }
         }
     }
@@ -157,7 +160,7 @@ impl Caller {
 
         // The outer error is that of the task, and the inner one that of connecting.
         let link = dialled.unwrap_or_else(|error| {
-            Err(self.unreachable(&format!("dialling ended early: {error}")))
+            Err(self.unreachable(&format!("the connection attempt was interrupted: {error}")))
         })?;
         let connection = Connection::start(link, &runtime);
         slot.connection = Some(Arc::clone(&connection));
@@ -270,7 +273,8 @@ async fn receive_loop(
             Err(error) => {
                 tracing::warn!(
                     %error,
-                    "a master sent a reply that cannot be read; closing the connection"
+                    "cannot decode a response from another master, so the connection is closed; \
+                     check that all masters run the same version"
                 );
                 break;
             }

@@ -76,7 +76,10 @@ pub trait MeshListener: Send + 'static {
 pub enum MeshError {
     /// The master's address is unknown, because it is neither in the master list nor in the Raft
     /// group.
-    #[error("master {0} is neither in the master list nor in the group")]
+    #[error(
+        "master {0} is not a member of the cluster, so its address is unknown; see `saltern \
+             cluster status`"
+    )]
     UnknownMaster(MasterId),
     /// The master could not be reached, so the request was not sent.
     #[error("master {to} is unreachable: {cause}")]
@@ -87,7 +90,7 @@ pub enum MeshError {
         cause: String,
     },
     /// The request was sent but no response arrived, so its outcome is unknown.
-    #[error("master {to} gave no answer: {cause}")]
+    #[error("master {to} did not respond: {cause}")]
     Unanswered {
         /// The master that the request was sent to.
         to: MasterId,
@@ -198,7 +201,8 @@ impl Mesh {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) => Err(unreachable(error.to_string())),
             Err(_) => Err(unreachable(format!(
-                "{address} did not accept a connection within {timeout:?}"
+                "timed out after {} while connecting to {address}",
+                saltern_wire::time::human(timeout)
             ))),
         }
     }

@@ -118,7 +118,8 @@ async fn accept_loop(
                             service.note_refused(from, PeerRejection::NotMember);
                             tracing::warn!(
                                 %from,
-                                "closed the link of a master that is no longer one of the cluster"
+                                "closed the connection from a master that was removed from the \
+                                 cluster; no action is needed"
                             );
                         }
                         () = stop.cancelled() => {}
@@ -130,7 +131,8 @@ async fn accept_loop(
                 tracing::warn!(
                     %from,
                     peer = link.peer,
-                    "refused a master that is not in the master list"
+                    "refused a connection from a master that is not in the master list; if it was \
+                     removed, stop it"
                 );
 
                 // Send a removed master the proof of its removal, so that it can shut down.
@@ -149,7 +151,8 @@ async fn accept_loop(
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "the listener for other masters is gone");
+                tracing::error!(%error, "stopped accepting connections from other masters because the \
+                                 listener failed; restart this master");
                 return;
             }
         }
@@ -224,7 +227,8 @@ async fn serve_link(
         None => {
             tracing::warn!(
                 %from,
-                "a master speaks another version of the mesh; upgrade the older one"
+                "another master uses an incompatible version of the protocol between masters; \
+                 upgrade the older one"
             );
         }
     }
@@ -286,7 +290,8 @@ async fn serve_requests(
                     tracing::warn!(
                         %from,
                         %error,
-                        "a master sent a question that cannot be read; closing the connection"
+                        "cannot decode a request from another master, so the connection is \
+                         closed; check that all masters run the same version"
                     );
                     return;
                 }
@@ -308,7 +313,9 @@ async fn serve_requests(
                         // report a definite failure.
                         service.note_expired();
                         let expired = Response::Failed(
-                            "the request was still queued when its deadline passed".into(),
+                            "the request timed out while it was queued on the receiving master, \
+                             which may be overloaded"
+                                .into(),
                         );
                         let expired = Numbered { number, deadline_ms: None, body: expired };
                         let _ = replies.try_send(saltern_wire::encode(&expired).into());

@@ -119,8 +119,12 @@ impl TlsMesh {
             }
         }
 
-        let no_matching_address =
-            || std::io::Error::other(format!("{address} has no address that {source} can reach"));
+        let no_matching_address = || {
+            std::io::Error::other(format!(
+                "{address} does not resolve to an address of the same IP version \
+                                 as this master's `interface`, {source}"
+            ))
+        };
         Err(last_error.unwrap_or_else(no_matching_address))
     }
 }
@@ -199,7 +203,7 @@ async fn accept_and_handshake(
                 // until some are freed.
                 tracing::warn!(
                     %error,
-                    "cannot accept a connection from another master; trying again"
+                    "cannot accept a connection from another master; retrying"
                 );
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -226,7 +230,7 @@ async fn accept_and_handshake(
                 }
                 Ok(Err(cause)) => failures.record(from, &cause),
                 // The handshake timed out.
-                Err(_) => failures.record(from, "it said nothing"),
+                Err(_) => failures.record(from, "the TLS handshake timed out"),
             }
         });
     }
@@ -242,7 +246,8 @@ impl FailedHandshakes {
     fn record(&self, from: SocketAddr, cause: &str) {
         let so_far = self.0.fetch_add(1, Relaxed) + 1;
         if so_far.is_power_of_two() {
-            tracing::warn!(%from, cause, so_far, "refused a connection on the port for masters");
+            tracing::warn!(%from, cause, so_far, "refused a connection on mesh_port because the TLS handshake \
+                                 failed; only this cluster's masters should connect to that port");
         }
     }
 }
@@ -259,9 +264,9 @@ async fn handshake(
     let stream = tls.accept(stream).await.map_err(|error| error.to_string())?;
 
     let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let certificate = certificates.first().ok_or("it showed no certificate")?;
-    let master =
-        (mesh.identify)(certificate).ok_or("its certificate names no master of this cluster")?;
+    let certificate = certificates.first().ok_or("the peer sent no certificate")?;
+    let master = (mesh.identify)(certificate)
+        .ok_or("the peer's certificate does not belong to a master of this cluster")?;
     Ok((master, framed(stream, from.to_string())))
 }
 
@@ -329,7 +334,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> LinkReceiver for FrameR
         match self.stream.next().await {
             Some(Ok(message)) => Ok(message.freeze()),
             Some(Err(error)) => Err(closed(error.to_string())),
-            None => Err(closed("the other side closed it".into())),
+            None => Err(closed("the other master closed the connection".into())),
         }
     }
 }

@@ -61,27 +61,29 @@ pub fn load_or_create_certificate(
     let chain = chain.map_err(|error| invalid(error.to_string()))?;
     if chain.is_empty() {
         return Err(invalid(
-            "it holds no certificate: put it and those of its issuers behind the key".into(),
+            "the file holds no certificate; append the certificate and its chain after the \
+             private key"
+                .into(),
         ));
     }
 
     let key = any_supported_type(&key).map_err(|error| invalid(error.to_string()))?;
     let certified_key = CertifiedKey::new(chain, key);
-    certified_key
-        .keys_match()
-        .map_err(|_| invalid("the first certificate is not one of the private key".into()))?;
+    certified_key.keys_match().map_err(|_| {
+        invalid("the first certificate in the file does not match the private key".into())
+    })?;
     Ok(Arc::new(certified_key))
 }
 
 /// Generates a P-256 key and a self-signed certificate for `hosts`, and returns both as PEM. The
 /// key does not prove the master's identity, so the library's own random source is used.
 fn generate_self_signed(hosts: &[String]) -> Result<String, PkiError> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(issue_error("the page"))?;
-    let mut parameters = CertificateParams::new(hosts).map_err(issue_error("the page"))?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(issue_error("the web UI"))?;
+    let mut parameters = CertificateParams::new(hosts).map_err(issue_error("the web UI"))?;
     let name = hosts.first().map_or("localhost", String::as_str);
     parameters.distinguished_name = super::common_name(&format!("saltern page of {name}"));
     set_unlimited_validity(&mut parameters);
-    let certificate = parameters.self_signed(&key).map_err(issue_error("the page"))?;
+    let certificate = parameters.self_signed(&key).map_err(issue_error("the web UI"))?;
     Ok(format!("{}{}", key.serialize_pem(), certificate.pem()))
 }
 
@@ -131,7 +133,7 @@ mod tests {
             ("", "no private key"),
             (key, "holds no certificate"),
             (chain, "no private key"),
-            (&format!("{other_key}{chain}"), "not one of the private key"),
+            (&format!("{other_key}{chain}"), "does not match the private key"),
         ] {
             std::fs::write(&file, text).expect("written");
             let error = load_or_create_certificate(&SystemDisk, home.path(), &hosts)

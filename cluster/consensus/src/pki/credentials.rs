@@ -97,8 +97,8 @@ pub struct Credentials {
 pub enum CredentialsError {
     /// Neither `init` nor `join` has completed here.
     #[error(
-        "{dir} holds no master: run `saltern-master init` for a new cluster or `saltern-master \
-         join`"
+        "no master is initialised in {dir}; run `saltern-master init` to create a cluster, or \
+         `saltern-master join` to join one"
     )]
     Absent {
         /// The data directory.
@@ -114,8 +114,8 @@ pub enum CredentialsError {
     },
     /// A file is missing, damaged, or belongs to another master.
     #[error(
-        "{path}: {cause}; restore the file, or empty the directory and join the cluster again \
-         under a new id"
+        "cannot load this master's credentials from {path}: {cause}; restore the file, or empty \
+         the data directory and run `saltern-master join` again"
     )]
     Malformed {
         /// The path of the file.
@@ -133,7 +133,7 @@ pub enum SavedMasterListError {
     #[error(transparent)]
     Unreadable(#[from] CredentialsError),
     /// The file cannot be parsed, or its signature is not valid.
-    #[error("{path}: {cause}")]
+    #[error("invalid master list in {path}: {cause}")]
     Invalid {
         /// The path of the file.
         path: PathBuf,
@@ -175,11 +175,12 @@ impl Credentials {
         };
 
         let file: MasterFile = serde_json::from_str(&master_json).map_err(|error| {
-            malformed(dir, MASTER_FILE, format!("it is not this build's format: {error}"))
+            malformed(dir, MASTER_FILE, format!("this version of Saltern cannot parse it: {error}"))
         })?;
         if file.format > FORMAT {
             let cause = format!(
-                "it has format {}, this build reads up to {FORMAT}: upgrade this machine",
+                "it has format {}, but this version of Saltern reads only up to {FORMAT} (upgrade \
+                 this machine)",
                 file.format
             );
             return Err(malformed(dir, MASTER_FILE, cause));
@@ -232,7 +233,11 @@ impl Credentials {
         match credentials.load_newer_master_list(disk, dir) {
             Ok(saved) => credentials.master_list = saved.unwrap_or(credentials.master_list),
             Err(error) => {
-                tracing::warn!(cause = error.to_string(), "the saved master list is ignored")
+                tracing::warn!(
+                    cause = error.to_string(),
+                    "cannot load the saved master list; using the older one in \
+                                 master.json until the cluster provides a new one"
+                )
             }
         }
 
@@ -362,7 +367,7 @@ impl Credentials {
 
         self.master_list
             .verify(&self.ca)
-            .map_err(|error| (MASTER_FILE, format!("the master list: {error}")))?;
+            .map_err(|error| (MASTER_FILE, format!("its master list is invalid: {error}")))?;
 
         // The X.509 certificates must be for the same CA, key and master.
         if certified_key(&self.ca_certificate) != Some(self.ca) {
@@ -375,7 +380,7 @@ impl Credentials {
         if peer_master_id(self.cluster, &self.tls_certificate) != Some(self.master) {
             return Err((
                 TLS_FILE,
-                format!("it does not name master {} of this cluster", self.master),
+                format!("the certificate is not for master {} of this cluster", self.master),
             ));
         }
 
@@ -415,9 +420,9 @@ fn read_text(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Option<String>, 
     let path = dir.join(name);
     match disk.read(&path, FILE_BYTES_MAX) {
         Ok(None) => Ok(None),
-        Ok(Some(bytes)) => String::from_utf8(bytes)
-            .map(Some)
-            .map_err(|_| CredentialsError::Malformed { path, cause: "it is not text".into() }),
+        Ok(Some(bytes)) => String::from_utf8(bytes).map(Some).map_err(|_| {
+            CredentialsError::Malformed { path, cause: "the file is not valid UTF-8 text".into() }
+        }),
         Err(source) => Err(CredentialsError::Io { path, source }),
     }
 }
@@ -430,8 +435,9 @@ fn parse_secret(
     text: &str,
 ) -> Result<Zeroizing<[u8; 32]>, CredentialsError> {
     let mut bytes = Zeroizing::new([0; 32]);
-    hex::decode_to_slice(text.trim(), bytes.as_mut_slice())
-        .map_err(|_| malformed(dir, name, "it does not hold 64 hexadecimal digits".into()))?;
+    hex::decode_to_slice(text.trim(), bytes.as_mut_slice()).map_err(|_| {
+        malformed(dir, name, "the file does not contain 64 hexadecimal digits".into())
+    })?;
     Ok(bytes)
 }
 

@@ -73,10 +73,9 @@ impl Serialize for SecretBytes {
 impl<'de> Deserialize<'de> for SecretBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Zeroizing::new(serde_bytes::ByteBuf::deserialize(deserializer)?.into_vec());
-        let bytes: [u8; 32] = bytes
-            .as_slice()
-            .try_into()
-            .map_err(|_| serde::de::Error::custom("a state secret has 32 bytes"))?;
+        let bytes: [u8; 32] = bytes.as_slice().try_into().map_err(|_| {
+            serde::de::Error::custom("invalid cluster encryption key: it must be 32 bytes long")
+        })?;
         Ok(Self(Zeroizing::new(bytes)))
     }
 }
@@ -318,8 +317,14 @@ fn read_entries(disk: &dyn Disk, path: &Path) -> Result<Vec<KeyringEntry>, (Path
     let read = disk.read(path, RING_BYTES_MAX).map_err(|error| (path.into(), error.to_string()))?;
     let text = Zeroizing::new(String::from_utf8(read.unwrap_or_default()).unwrap_or_default());
     let entries: Option<Vec<KeyringEntry>> = text.lines().map(parse).collect();
-    entries
-        .ok_or_else(|| (path.into(), "a line is not a number and 64 hexadecimal digits".to_owned()))
+    entries.ok_or_else(|| {
+        (
+            path.into(),
+            "the key file is corrupt: every line must be a number and 64 \
+                                 hexadecimal digits"
+                .to_owned(),
+        )
+    })
 }
 
 /// Formats keyring entries as the text of a keyring file.

@@ -51,7 +51,7 @@ const PKCS8_ED25519_PREFIX: [u8; 16] = [
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The X.509 library could not create a certificate.
-    #[error("cannot make the certificate of {subject}: {cause}")]
+    #[error("cannot create the certificate for {subject}: {cause}")]
     Issue {
         /// The subject that the certificate was for.
         subject: String,

@@ -41,17 +41,21 @@ pub enum SecretError {
     /// This master does not have the current state secret (the key that the masters share) yet. It
     /// will receive the secret, and other masters may have it already.
     #[error(
-        "this master has not been given the newest state secret yet: try again, or ask another one"
+        "this master has not received the current cluster encryption key yet; try again, or use \
+         another master"
     )]
     NoStateSecret,
     /// The data key cannot be derived from the CA's public key.
     #[error(transparent)]
     Key(#[from] ThresholdError),
     /// No known data key decrypts the secret with this name.
-    #[error("the secret {0} does not open, as after a restore without the root key: set it again")]
+    #[error(
+        "cannot decrypt the secret {0}, which can happen after a restore without the root \
+             key; set it again with `saltern secret set {0}`"
+    )]
     Unreadable(String),
     /// No secret has this name.
-    #[error("there is no secret {0}: make it with `saltern secret set {0}`")]
+    #[error("secret {0} not found; create it with `saltern secret set {0}`")]
     NotFound(String),
 }
 

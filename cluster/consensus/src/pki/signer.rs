@@ -21,7 +21,10 @@ pub enum CaError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The cluster has not been bootstrapped.
-    #[error("there is no cluster yet")]
+    #[error(
+        "this master has no cluster state yet; wait until it has caught up with the other \
+             masters"
+    )]
     NoCluster,
     /// A step of the threshold cryptography failed.
     #[error(transparent)]
@@ -128,7 +131,10 @@ impl Signer {
     pub fn share(&self, number: u64) -> Result<Share, CaError> {
         let bytes = self.shares.find_by_epoch(number);
         let bytes = bytes.ok_or_else(|| {
-            CaError::Share(format!("this master holds no share of the sharing {number}"))
+            CaError::Share(format!(
+                "this master has no share of the CA key (distribution {number}), \
+                                 so it cannot help to sign"
+            ))
         })?;
         Ok(Share::from_bytes(&bytes)?)
     }
@@ -185,7 +191,10 @@ impl Signable {
                 let master_list = current_master_list(tables)?;
                 let ca = ca_public_key(tables)?;
                 let record = master_list.master(*master).ok_or_else(|| {
-                    CaError::Rejected(format!("the master list does not name {master}"))
+                    CaError::Rejected(format!(
+                        "refused to sign a certificate for master {master}, which is not \
+                                 in the master list"
+                    ))
                 })?;
                 let cluster = master_list.cluster;
                 let public_key = &record.public_key;
@@ -202,7 +211,8 @@ impl Signable {
                     .filter(|next| (next.generation, next.version) == (*generation, *version));
                 let missing = || {
                     CaError::Rejected(format!(
-                        "no master list {generation}.{version} waits to be signed"
+                        "refused to sign master list {generation}.{version}, because that version \
+                         is not waiting for a signature"
                     ))
                 };
                 matching.map(|next| Signed::message(&next)).ok_or_else(missing)
@@ -215,7 +225,8 @@ impl Signable {
                 let current = (master_list.generation, master_list.version);
                 if (newest.cluster, newest.master_list) != (master_list.cluster, current) {
                     return Err(CaError::Rejected(format!(
-                        "the newest master list is {}.{}",
+                        "refused to sign an outdated statement about the master list: the current \
+                         version is {}.{}",
                         current.0, current.1
                     )));
                 }
@@ -223,7 +234,8 @@ impl Signable {
                 let setting = tables.settings().auth_max_stale_seconds;
                 if newest.age_seconds_max != setting {
                     return Err(CaError::Rejected(format!(
-                        "auth_max_stale_seconds is {setting}, not {}",
+                        "refused to sign a statement about the master list: the setting \
+                         auth_max_stale_seconds is {setting}, but the request has {}",
                         newest.age_seconds_max
                     )));
                 }
@@ -241,7 +253,12 @@ impl Signable {
 pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, CaError> {
     let master_list = current_master_list(tables)?;
     let joined = tables.masters()?.into_iter().find(|row| row.master == master);
-    let row = joined.ok_or_else(|| CaError::Rejected(format!("no master has the id {master}")))?;
+    let row = joined.ok_or_else(|| {
+        CaError::Rejected(format!(
+            "refused to sign a certificate for master {master}: no master has \
+                                 that id"
+        ))
+    })?;
     let cluster = master_list.cluster;
     let generation = master_list.generation;
     Ok(Certificate { cluster, master, name: row.name, public_key: row.public_key, generation })
@@ -253,7 +270,7 @@ pub(crate) fn current_master_list(tables: &Tables) -> Result<MasterList, CaError
     let signed = tables.master_list().ok_or(CaError::NoCluster)?;
     signed
         .decode_unverified()
-        .map_err(|error| CaError::Rejected(format!("the master list: {error}")))
+        .map_err(|error| CaError::Rejected(format!("the stored master list is corrupt: {error}")))
 }
 
 /// Returns the public key of the cluster's CA. Fails if the cluster is not bootstrapped.

@@ -40,10 +40,10 @@ pub enum ForceNewClusterError {
     #[error(transparent)]
     Store(#[from] saltern_store::StoreError),
     /// A write to the log failed.
-    #[error("the log took no write: {0}")]
+    #[error("cannot write to the Raft log: {0}")]
     Write(#[from] std::io::Error),
     /// Stored data is missing, or this build cannot decode it.
-    #[error("{what} cannot be read: {cause}")]
+    #[error("cannot read {what} from this master's data: {cause}")]
     Unreadable {
         /// A description of the data, such as "the vote".
         what: String,
@@ -86,17 +86,17 @@ pub fn extent(log: &Log<LogRecord>, tables: &Tables) -> Result<LogExtent, ForceN
     };
 
     let vote: Option<Vote> =
-        log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the vote"))?;
+        log.vote().map(|bytes| unpack(&bytes)).transpose().map_err(unreadable("the Raft vote"))?;
     let committed: Option<LogId> = log
         .committed()
         .map(|bytes| unpack(&bytes))
         .transpose()
-        .map_err(unreadable("the committed position"))?;
+        .map_err(unreadable("the committed log index"))?;
     let applied_membership: Option<Membership> = tables
         .membership()
         .map(|bytes| unpack(&bytes))
         .transpose()
-        .map_err(unreadable("the membership"))?;
+        .map_err(unreadable("the list of Raft members"))?;
 
     // Entries that are not applied yet may hold a newer membership. Also note the timestamp of the
     // last proposal among them.
@@ -137,8 +137,10 @@ fn last_log_id(
     log: &Log<LogRecord>,
     tables: &Tables,
 ) -> Result<Option<LogId>, ForceNewClusterError> {
-    let unreadable =
-        |cause| ForceNewClusterError::Unreadable { what: "the log's beginning".into(), cause };
+    let unreadable = |cause| ForceNewClusterError::Unreadable {
+        what: "the start of the Raft log".into(),
+        cause,
+    };
     let last = log.last()?.map(|record| record.0.log_id);
     let purged =
         log.purged().map(|purged| unpack(&purged.position)).transpose().map_err(unreadable)?;
@@ -185,8 +187,8 @@ pub fn start_log_after_tables(
     tables: &Tables,
 ) -> Result<(), ForceNewClusterError> {
     let position = tables.position().ok_or_else(|| ForceNewClusterError::Unreadable {
-        what: "the position of the state".into(),
-        cause: "it has none".into(),
+        what: "the log index of the cluster state".into(),
+        cause: "none is recorded".into(),
     })?;
     Ok(write_durably(|done| log.purge(tables.applied_index(), position, done))?)
 }
@@ -222,7 +224,7 @@ pub fn continue_as_sole_voter(
     let nodes = BTreeMap::from([(sole_voter.0, openraft::impls::BasicNode::new(mesh.to_string()))]);
     let membership = openraft::Membership::new(vec![BTreeSet::from([sole_voter.0])], nodes)
         .map_err(|error| ForceNewClusterError::Unreadable {
-            what: "the new membership".into(),
+            what: "the new list of Raft members".into(),
             cause: error.to_string(),
         })?;
 
@@ -248,5 +250,7 @@ fn write_durably(write: impl FnOnce(WriteCallback)) -> std::io::Result<()> {
         // The send cannot fail, because this function waits on the receiver below.
         let _ = sender.send(result);
     }));
-    receiver.recv().map_err(|_| std::io::Error::other("the log stopped"))?
+    receiver.recv().map_err(|_| {
+        std::io::Error::other("the Raft log's writer stopped before the write finished")
+    })?
 }

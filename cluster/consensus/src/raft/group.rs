@@ -100,22 +100,22 @@ impl GroupConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     /// The Raft core has stopped. The process must exit.
-    #[error("the Raft core stopped: {0}")]
+    #[error("Raft replication stopped on this master: {0}")]
     Stopped(String),
     /// The configuration is invalid.
-    #[error("the Raft timing is impossible: {0}")]
+    #[error("invalid Raft timing: {0}; check heartbeat_ms, election_ms_min and election_ms_max")]
     Config(String),
     /// This master is not the leader. The value is the probable leader, if one is known.
-    #[error("another master leads")]
+    #[error("this master is not the leader")]
     NotLeader(Option<MasterId>),
     /// The proposal reached this master's log, and may or may not be committed.
-    #[error("the outcome is unknown")]
+    #[error("the outcome is unknown: the write may or may not have been committed")]
     Unknown,
     /// No majority of the voters responded.
     #[error("no quorum")]
     NoQuorum,
     /// The membership cannot be changed now.
-    #[error("the membership cannot be changed now: {0}")]
+    #[error("cannot change the cluster's members now: {0}")]
     Membership(String),
 }
 
@@ -475,7 +475,7 @@ impl Group {
     /// Stops the Raft core, and logs an error if the shutdown is not clean.
     pub async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "the Raft core did not stop in order");
+            tracing::error!(%error, "Raft did not shut down cleanly; committed data is not affected");
         }
     }
 }

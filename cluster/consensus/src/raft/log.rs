@@ -84,7 +84,7 @@ async fn write_durably(write: impl FnOnce(WriteCallback)) -> io::Result<()> {
         // The receiver is gone if the Raft core is stopping.
         let _ = sender.send(result);
     }));
-    receiver.await.map_err(|_| fatal("the log stopped"))?
+    receiver.await.map_err(|_| fatal("the Raft log's writer stopped before the write finished"))?
 }
 
 impl RaftLogReader<Types> for RaftLog {

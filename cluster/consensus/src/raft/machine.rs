@@ -408,7 +408,10 @@ impl RaftStateMachine<Types> for Machine {
             self.disk_work.run(move || machine.install(&files)).await?.map_err(io::Error::other)?;
         self.applied.send_replace(self.tables.applied_index());
         self.subscribers.send(&replaced);
-        tracing::info!(index = self.tables.applied_index(), "installed a snapshot");
+        tracing::info!(
+            index = self.tables.applied_index(),
+            "installed a Raft snapshot from the leader"
+        );
         Ok(())
     }
 
@@ -434,7 +437,8 @@ impl RaftSnapshotBuilder<Types> for Machine {
                 // Retry, because returning an error would stop the Raft core. Nothing is lost
                 // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {
-                    tracing::warn!(%error, "no snapshot was made; trying again");
+                    tracing::warn!(%error, "cannot create a Raft snapshot because disk space or file \
+                                 descriptors ran out; retrying");
                     tokio::time::sleep(SNAPSHOT_RETRY).await;
                 }
                 Err(error) => return Err(io::Error::other(error)),

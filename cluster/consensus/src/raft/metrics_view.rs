@@ -118,9 +118,9 @@ fn warn_of_lost_entries(before: &Metrics, now: &Metrics) {
             tracing::warn!(
                 master,
                 acknowledged = matched.as_ref().map(|last| last.index()),
-                "a follower has lost entries that it had acknowledged, \
-                 and the leader sends them again: unless it was put back to an older copy, \
-                 its disk does not keep what it syncs"
+                "another master has lost log entries that it had acknowledged, and they are being \
+                 sent again; unless it was restored from an older disk image, check that its disk \
+                 honours fsync"
             );
         }
     }

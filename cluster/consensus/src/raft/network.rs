@@ -76,7 +76,10 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
         let to = MasterId(target);
         match node.addr.parse() {
             Ok(address) => self.mesh.add_member_address(to, address),
-            Err(error) => tracing::warn!(%to, %error, "the group holds an invalid address"),
+            Err(error) => {
+                tracing::warn!(%to, %error, "the Raft membership has an invalid address for a master, which \
+                                 may therefore be unreachable; check `saltern cluster status`")
+            }
         }
         let Self { mesh, machine, clock, meters } = self.clone();
         Network { to, mesh, machine, clock, meters, is_heartbeat: false, stream: Mutex::new(None) }
@@ -148,7 +151,11 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
         .await
         .map_err(|e| call_error(&e))?;
     let Response::Raft(bytes) = response else {
-        return Err(network_error(format!("unexpected reply {response:?}")).into());
+        return Err(network_error(format!(
+            "unexpected response to a Raft request: {response:?}; check that \
+                                 all masters run the same version"
+        ))
+        .into());
     };
     unpack(&bytes).map_err(|cause| network_error(cause).into())
 }
@@ -205,7 +212,7 @@ impl Network {
         });
 
         let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
-            Err(network_error(format!("a heartbeat ended early: {error}")).into())
+            Err(network_error(format!("sending a Raft heartbeat was interrupted: {error}")).into())
         })?;
         Ok(response.into_stream_result(matching, matching))
     }
@@ -463,6 +470,8 @@ async fn receive(link: &mut Link) -> io::Result<StreamAppendResult<Types>> {
     match tokio::time::timeout(STREAM_SILENCE_MAX, link.receiver.recv()).await {
         Ok(Ok(message)) => unpack(&message).map_err(io::Error::other),
         Ok(Err(error)) => Err(io::Error::other(error)),
-        Err(_) => Err(io::Error::other("the peer acknowledges nothing")),
+        Err(_) => Err(io::Error::other(
+            "timed out waiting for the other master to acknowledge log entries",
+        )),
     }
 }

@@ -149,7 +149,9 @@ impl RestartGuard {
         if peers.may_follow(vote) {
             return Ok(());
         }
-        Err("this master has just started, and another voter may know of a newer leader".into())
+        Err("this master has just started and is not following a leader until it has checked with \
+             the other voters for a newer one; no action is needed"
+            .into())
     }
 
     /// Returns whether this master may vote for a candidate whose log ends at `last`.

@@ -107,7 +107,9 @@ impl RaftService {
                 // A single append must be a heartbeat, because entries arrive through `replicate`.
                 let rpc: AppendEntriesRequest<Types> = unpack(&bytes)?;
                 if !rpc.entries.is_empty() {
-                    return Err("entries come in streams of their own".into());
+                    return Err("refused a Raft heartbeat that contains log entries; this is a \
+                                bug, or the masters run different versions"
+                        .into());
                 }
 
                 self.guard.admit_leader(&rpc.vote, rpc.leader_commit.as_ref())?;
@@ -208,7 +210,10 @@ impl RaftService {
         let disk_space = self.space.disk_space();
         let bytes = manifest.files.iter().map(|file| file.len).sum::<u64>();
         if disk_space.free_bytes.saturating_sub(bytes) < disk_space.reserve_bytes / 2 {
-            return Err(format!("a snapshot of {bytes} bytes does not fit: {disk_space}"));
+            return Err(format!(
+                "not enough disk space to receive a Raft snapshot of {bytes} \
+                                bytes: {disk_space}"
+            ));
         }
 
         // Find the missing parts. Some data may be here from an earlier transfer.
@@ -232,7 +237,7 @@ impl RaftService {
             bytes = total_bytes,
             here_already = present_bytes,
             files_missing = missing.len(),
-            "receiving a snapshot"
+            "receiving a Raft snapshot from the leader to catch up"
         );
 
         self.receiving.lock().insert(from, Arc::new(receiving));
@@ -250,8 +255,10 @@ impl RaftService {
         offset: u64,
         data: Vec<u8>,
     ) -> Result<Response, String> {
-        let receiving =
-            self.receiving.lock().get(&from).cloned().ok_or("no snapshot was announced")?;
+        let receiving = self.receiving.lock().get(&from).cloned().ok_or(
+            "received Raft snapshot data, but no transfer is in progress; the \
+                                 leader will start again",
+        )?;
         let len = data.len() as u64;
         let write = move || receiving.write_chunk(&file, offset, &data);
         self.disk_work.run(write).await.map_err(error_text)?.map_err(error_text)?;
@@ -272,7 +279,10 @@ impl RaftService {
         self.guard.admit_leader(&vote, None)?;
         let meta: SnapshotMeta = unpack(meta)?;
 
-        let receiving = self.receiving.lock().remove(&from).ok_or("no snapshot was announced")?;
+        let receiving = self.receiving.lock().remove(&from).ok_or(
+            "cannot finish a Raft snapshot transfer, because none is in \
+                                 progress; the leader will start again",
+        )?;
         let _pin = self.snapshots.pin(&receiving.manifest().id);
         let snapshot = self
             .disk_work
@@ -301,7 +311,7 @@ impl RaftService {
         loop {
             if let Err(reason) = self.require_free_space() {
                 // The leader reconnects at once, so pause before closing the connection.
-                tracing::debug!(%from, cause = reason, "entries are not taken");
+                tracing::debug!(%from, cause = reason, "refusing log entries from the leader until there is free disk space");
                 tokio::time::sleep(DISK_FULL_PAUSE).await;
                 return;
             }
@@ -337,7 +347,9 @@ impl RaftService {
                         // This master is shutting down while the leader still sends entries.
                         Some(Err(Fatal::Stopped)) => return,
                         Some(Err(error)) => {
-                            tracing::error!(%error, "the Raft core stopped while appending");
+                            tracing::error!(%error, "Raft stopped on this master while it was appending entries from \
+                                 the leader; check the disk and the errors logged before this \
+                                 one");
                             return;
                         }
                         None => return,
@@ -350,7 +362,8 @@ impl RaftService {
                         }
                         Ok(committed) => commit_reports.push_back(self.leader_contact.stamp_report(committed)),
                         Err(reason) => {
-                            tracing::debug!(%from, cause = reason, "an append stream ended");
+                            tracing::debug!(%from, cause = reason, "the stream of log entries from the leader ended; the leader will \
+                                 reconnect");
                             return;
                         }
                     }

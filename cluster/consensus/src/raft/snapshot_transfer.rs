@@ -88,14 +88,17 @@ impl SnapshotTransfer<'_> {
         let response =
             self.request(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await?;
         let Response::SnapshotMissing(missing) = response else {
-            return Err(SnapshotSendError::Refused(format!("unexpected reply {response:?}")));
+            return Err(SnapshotSendError::Refused(format!(
+                "unexpected response to the start of a Raft snapshot transfer: \
+                                 {response:?}; check that all masters run the same version"
+            )));
         };
         tracing::info!(
             to = %self.to,
             id = manifest.id,
             bytes = manifest.bytes(),
             files_missing = missing.len(),
-            "sending a snapshot"
+            "sending a Raft snapshot to a master that is behind"
         );
 
         let sending =
@@ -104,7 +107,10 @@ impl SnapshotTransfer<'_> {
 
         let response = self.request(finish, INSTALL_TIMEOUT).await?;
         let Response::Raft(bytes) = response else {
-            return Err(SnapshotSendError::Refused(format!("unexpected reply {response:?}")));
+            return Err(SnapshotSendError::Refused(format!(
+                "unexpected response to the end of a Raft snapshot transfer: \
+                                 {response:?}; check that all masters run the same version"
+            )));
         };
         Ok(bytes)
     }

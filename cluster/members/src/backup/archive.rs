@@ -25,10 +25,13 @@ pub enum ArchiveWriteError {
     #[error(transparent)]
     Files(#[from] RepositoryError),
     /// This master has no replicated state yet, so there is nothing to back up.
-    #[error("this master has not caught up with its cluster yet: try again, or ask another one")]
+    #[error(
+        "cannot make a backup: this master has not caught up with its cluster yet; try again, \
+             or use another master"
+    )]
     NotBootstrapped,
     /// The receiver stopped reading.
-    #[error("the archive's receiver has gone away")]
+    #[error("the backup was aborted because its receiver stopped reading")]
     ReceiverGone,
 }
 
@@ -64,7 +67,7 @@ pub fn write(
     let export = machine.snapshots().export(machine.tables())?;
     let signed = export.master_list().ok_or(ArchiveWriteError::NotBootstrapped)?;
     let master_list = signed.verify(&credentials.ca).map_err(|error| StoreError::Corrupt {
-        what: "the master list in the tables".into(),
+        what: "the stored master list".into(),
         cause: error.to_string(),
     })?;
 
@@ -112,7 +115,8 @@ pub fn write(
                 tracing::error!(
                     %tree,
                     environment = %record.name,
-                    "this archive lacks a current revision that is lost or corrupt"
+                    "this backup is incomplete: the current revision of an environment is lost or \
+                     corrupt; push its files again, then make a new backup"
                 );
                 incomplete_environments += 1;
                 counts.insert("environments_lacking".into(), incomplete_environments);

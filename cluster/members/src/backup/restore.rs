@@ -81,7 +81,7 @@ pub struct RestoreRequest {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A file cannot be read or written.
-    #[error("{path}: {source}")]
+    #[error("cannot restore the backup: {path}: {source}")]
     File {
         /// The file's path.
         path: PathBuf,
@@ -89,7 +89,7 @@ pub enum RestoreError {
         source: std::io::Error,
     },
     /// The archive is damaged or incomplete.
-    #[error("{path}: {source}; nothing was written")]
+    #[error("cannot restore {path}: {source}; nothing was written")]
     Archive {
         /// The archive's path.
         path: PathBuf,
@@ -97,7 +97,7 @@ pub enum RestoreError {
         source: ArchiveError,
     },
     /// The archive is intact, but contains data that this build cannot read.
-    #[error("{path} cannot be restored by this version: {cause}; nothing was written")]
+    #[error("cannot restore {path} with this version of Saltern: {cause}; nothing was written")]
     Unreadable {
         /// The archive's path.
         path: PathBuf,
@@ -106,8 +106,8 @@ pub enum RestoreError {
     },
     /// The root key belongs to another cluster.
     #[error(
-        "the root key is of the CA {root_key}, the archive is of the CA {archive}: \
-         bring the root key of that cluster; nothing was written"
+        "the root key belongs to the CA {root_key}, but the backup belongs to the CA {archive}; \
+         pass the root key of the cluster that was backed up; nothing was written"
     )]
     OtherKey {
         /// The fingerprint of the root key's CA.
@@ -118,7 +118,8 @@ pub enum RestoreError {
     /// The requested generation is not above the archive's, so it would not fence off the former
     /// masters.
     #[error(
-        "generation {wanted} is not above {held}, the one in the archive: minions would not follow"
+        "--generation {wanted} is too low: minions would ignore the restored cluster unless it is \
+         above the backup's generation, {held}"
     )]
     Generation {
         /// The requested generation.
@@ -194,7 +195,7 @@ impl fmt::Display for Restored {
         // Summarise the archive and the new cluster.
         writeln!(
             f,
-            "restored        revision {} of {}",
+            "restored        log index {} of {}",
             self.archive.head.revision, self.archive.head.time
         )?;
         writeln!(
@@ -207,7 +208,7 @@ impl fmt::Display for Restored {
 
         writeln!(
             f,
-            "holds           {} accepted keys, {} jobs, {} returns, {} mine values",
+            "contains        accepted keys: {}, jobs: {}, returns: {}, mine values: {}",
             count("keys_accepted"),
             count("jobs"),
             count("returns"),
@@ -215,7 +216,7 @@ impl fmt::Display for Restored {
         )?;
 
         write!(f, "{}", self.files)?;
-        writeln!(f, "cancelled       {} jobs that were open", count("jobs_open"))?;
+        writeln!(f, "cancelled       unfinished jobs: {}", count("jobs_open"))?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
 
@@ -223,14 +224,14 @@ impl fmt::Display for Restored {
         if self.practice {
             writeln!(
                 f,
-                "It is for practice: it has a CA of its own, and no minion of the former cluster \
-                 follows it."
+                "This is a practice cluster. It has its own CA, so minions of the original \
+                 cluster will not connect to it."
             )?;
         } else {
             writeln!(
                 f,
-                "Minions follow once they reach it, and obey no master of the former cluster any \
-                 more."
+                "Minions switch to this cluster as soon as they reach it, and then reject the \
+                 masters of the old cluster."
             )?;
         }
 
@@ -245,11 +246,11 @@ impl fmt::Display for Restored {
         )?;
         writeln!(f, "If another master watched file_roots or pillar_roots, set them on this one.")?;
         writeln!(f)?;
-        writeln!(f, "Start it with the same configuration:")?;
+        writeln!(f, "Start this master with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
-        writeln!(f, "Then let other masters join, with empty data directories:")?;
-        writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
-        write!(f, "    saltern-master join             # there; it asks for the token")
+        writeln!(f, "Then join the other masters, each with an empty data directory:")?;
+        writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
+        write!(f, "    saltern-master join             # on the new master; prompts for the token")
     }
 }
 
@@ -346,8 +347,9 @@ fn new_cluster(
     let cluster = ClusterId::from_bytes(draw(entropy));
     let unreadable =
         |cause: String| RestoreError::Unreadable { path: request.archive.clone(), cause };
-    let master_list =
-        tables.master_list().ok_or_else(|| unreadable("it holds no master list".into()))?;
+    let master_list = tables
+        .master_list()
+        .ok_or_else(|| unreadable("the backup contains no master list".into()))?;
     let master_list = master_list
         .verify(&archive.head.ca)
         .map_err(|error| unreadable(error.to_string()))?

@@ -33,6 +33,7 @@ use saltern_wire::api::{
 use saltern_wire::crypto::{SignatureError, Signed};
 use saltern_wire::limits::MASTERS_MAX;
 use saltern_wire::master::{Endpoints, MasterList, MasterRecord, MasterState};
+use saltern_wire::time::human_millis;
 use saltern_wire::{LogIndex, MasterId, RequestId};
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -63,8 +64,12 @@ pub async fn create_token(
     request_id: RequestId,
 ) -> Result<(JoinTokenView, LogIndex), ApiError> {
     if !(1..=TOKEN_TTL_MS_MAX).contains(&request.ttl_ms) {
-        let message =
-            format!("a token cannot live for {} ms: use 1 to {TOKEN_TTL_MS_MAX}", request.ttl_ms);
+        let message = format!(
+            "invalid lifetime for a join token: {}; use a lifetime above zero and up to \
+                     {}",
+            human_millis(request.ttl_ms),
+            human_millis(TOKEN_TTL_MS_MAX)
+        );
         return Err(ApiError::new(ApiErrorCode::Invalid, message));
     }
 
@@ -86,8 +91,9 @@ pub async fn create_token(
     // the secret derived here was never committed.
     if replica.tables().join_token_expiry(&token::secret_hash(&secret))?.is_none() {
         // The message means that the first attempt's token has become invalid.
-        let message = "the token that this request made has ended, \
-                       because the state secret was changed: draw a new one";
+        let message = "the join token that this request created is no longer valid, because the \
+                       cluster encryption key was rotated; create a new one with `saltern cluster \
+                       join-token`";
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
@@ -162,7 +168,8 @@ pub fn validate_rejoin<'a>(
         && !replica.tables().masters()?.iter().any(is_retry)
     {
         let message = format!(
-            "the master {old_id} is not in the master list (any more): join again with a token"
+            "master {old_id} cannot rejoin because it is not in the master list; empty its data \
+             directory and run `saltern-master join` with a new token"
         );
         return Err(ApiError::new(ApiErrorCode::Denied, message));
     }
@@ -173,7 +180,8 @@ pub fn validate_rejoin<'a>(
 /// Returns the error for a join request whose signature does not match the key that it names.
 fn invalid_signature_error(joiner: &Joiner, error: &SignatureError) -> ApiError {
     let message = format!(
-        "{} does not hold the key that it names ({error}): run `saltern-master join` there",
+        "the join request of {} has an invalid signature ({error}); run `saltern-master join` on \
+         that machine",
         joiner.name
     );
     ApiError::new(ApiErrorCode::Denied, message)
@@ -221,7 +229,7 @@ pub async fn issue(
             %gone,
             %master,
             name = joiner.name,
-            "a master that lost its data comes back under a fresh id"
+            "a master that lost its data is rejoining under a new id"
         );
     }
 
@@ -281,12 +289,14 @@ async fn admit(
     let secret = state_secret(replica, credentials)?;
     let (_, current_list) = signed_master_list(replica)?;
     if current_list.master(master).is_none() {
-        let message =
-            format!("the master {master} left the master list meanwhile: join again with a token");
+        let message = format!(
+            "master {master} was removed from the master list while it was joining; run \
+                     `saltern-master join` again with a new token"
+        );
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
 
-    tracing::info!(%master, name = newcomer.name, "gave a joining master its certificates");
+    tracing::info!(%master, name = newcomer.name, "issued certificates to a joining master");
     let grant = JoinGrant {
         cluster: credentials.cluster,
         master,
@@ -312,8 +322,8 @@ fn require_level(replica: &dyn Replica, joiner: &Joiner) -> Result<(), ApiError>
     }
 
     let message = format!(
-        "{} cannot join: its version of Saltern knows feature level {level}, \
-         this cluster stands at {cluster_level}; install the version of the other masters there and join \
+        "{} cannot join: its version of Saltern supports feature level {level}, but the cluster \
+         is at level {cluster_level}; install the version that the other masters run, and join \
          again",
         joiner.name
     );
@@ -351,7 +361,7 @@ async fn require_token(
         return Ok(());
     }
 
-    let message = "the join token is unknown, used up or over: make a new one with `saltern \
+    let message = "the join token is unknown, used up or expired; create a new one with `saltern \
                    cluster join-token`";
     Err(ApiError::new(ApiErrorCode::Denied, message))
 }
@@ -377,7 +387,8 @@ async fn add_to_master_list(
             // A join must not alter a master that already serves, or one that has another key.
             if listed.state != MasterState::Joining || listed.public_key != record.public_key {
                 let message = format!(
-                    "the master {} ({}) serves: a join changes nothing about it",
+                    "master {} ({}) is already a member of the cluster, and joining again cannot \
+                     change it; to replace it, remove it first with `saltern cluster remove`",
                     listed.name, listed.id
                 );
                 return Err(ApiError::new(ApiErrorCode::Conflict, message));
@@ -400,7 +411,9 @@ async fn add_to_master_list(
             if let Some(replaced) = replaced {
                 let Some(retired) = next.retire(replaced) else {
                     let message = format!(
-                        "the master {replaced} left the master list meanwhile: join again with a token"
+                        "master {replaced} was removed from the master list while it was \
+                         rejoining; empty its data directory and run `saltern-master join` with a \
+                         new token"
                     );
                     return Err(ApiError::new(ApiErrorCode::Conflict, message));
                 };
@@ -414,7 +427,8 @@ async fn add_to_master_list(
 
         if next.masters.len() > MASTERS_MAX {
             let message = format!(
-                "the cluster has {MASTERS_MAX} masters, which is all it may have: remove one first"
+                "the cluster already has the maximum of {MASTERS_MAX} masters; remove one first \
+                 with `saltern cluster remove`"
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
@@ -434,7 +448,8 @@ async fn add_to_master_list(
 
     Err(ApiError::new(
         ApiErrorCode::Busy,
-        "the master list keeps changing: try again with the same token",
+        "cannot join now, because other changes to the master list are in progress; try again \
+         with the same token",
     ))
 }
 
@@ -456,14 +471,16 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
             address.host().parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         if address.port() == 0 || unspecified {
             return Err(invalid(format!(
-                "no peer can reach {address}: set `advertise` to a real address and port"
+                "other machines cannot connect to the joining master's address {address}; set \
+                 `advertise` to its host name or IP address, and use a port other than 0"
             )));
         }
     }
 
     if let Some(host) = joiner.endpoints.reserved_host() {
         return Err(invalid(format!(
-            "{host} ends in .saltern, which masters call each other by: `advertise` another name"
+            "cannot advertise {host}: names that end in .saltern are reserved for internal use; \
+             set `advertise` to another name"
         )));
     }
 
@@ -473,8 +490,9 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
 /// Returns the current master list in both its signed and its decoded form.
 fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, MasterList), ApiError> {
     let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
-    let malformed =
-        |error| ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"));
+    let malformed = |error| {
+        ApiError::new(ApiErrorCode::Internal, format!("the stored master list is corrupt: {error}"))
+    };
     let decoded = signed.decode_unverified().map_err(malformed)?;
     Ok((signed, decoded))
 }
@@ -491,15 +509,15 @@ fn state_secret(
     credentials: &Credentials,
 ) -> Result<Zeroizing<[u8; 32]>, ApiError> {
     let Some(ca) = replica.tables().ca() else { return Err(not_bootstrapped()) };
-    let message =
-        "this master has not been given the newest state secret yet: try again, or ask another one";
+    let message = "this master has not received the current cluster encryption key yet; try again, or use \
+         another master";
     credentials.ring.current_secret(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
 }
 
 fn not_bootstrapped() -> ApiError {
     ApiError::new(
         ApiErrorCode::NoQuorum,
-        "this master has not caught up with its cluster yet: try again, or ask another one",
+        "this master has not caught up with its cluster yet; try again, or use another master",
     )
 }
 
@@ -508,6 +526,6 @@ fn not_bootstrapped() -> ApiError {
 fn request_id_reused() -> ApiError {
     ApiError::new(
         ApiErrorCode::Conflict,
-        "this request id named another write before: draw a new one",
+        "this request id was already used for a different write; use a new request id",
     )
 }

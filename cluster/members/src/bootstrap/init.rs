@@ -51,12 +51,19 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
-        writeln!(f, "Start it with the same configuration:")?;
+        writeln!(f, "Start this master with the same configuration:")?;
         writeln!(f, "    saltern-master run")?;
-        writeln!(f, "Then let other masters join:")?;
-        writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
-        writeln!(f, "    saltern-master join             # there; it asks for the token")?;
-        writeln!(f, "Minions trust it by this line in their configuration:")?;
+        writeln!(f, "Then join the other masters:")?;
+        writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
+        writeln!(
+            f,
+            "    saltern-master join             # on the new master; prompts for the \
+                     token"
+        )?;
+        writeln!(
+            f,
+            "Add this line to each minion's configuration, so that it trusts the cluster:"
+        )?;
         write!(f, "    ca_fingerprint: {}", self.ca_fingerprint)
     }
 }

@@ -41,10 +41,11 @@ pub enum JoinError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// No master listed in the token could serve the request. There is one message per master.
-    #[error("no master of the token could be asked: {}", .0.join("; "))]
+    #[error("cannot join through any master listed in the token: {}; check that they are running \
+             and that their API port is reachable", .0.join("; "))]
     Unreached(Vec<String>),
     /// A master refused the request.
-    #[error("{address} refused: {failure}")]
+    #[error("the master at {address} refused the join request: {failure}")]
     Refused {
         /// The master's address.
         address: Address,
@@ -52,7 +53,7 @@ pub enum JoinError {
         failure: ApiError,
     },
     /// A master's grant contradicts itself or the token.
-    #[error("{address} sent a grant that cannot be used: {cause}")]
+    #[error("cannot join: the master at {address} sent unusable credentials: {cause}")]
     Grant {
         /// The master's address.
         address: Address,
@@ -103,7 +104,11 @@ impl fmt::Display for Joined {
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
-        writeln!(f, "Start it with the same configuration; it catches up and then votes:")?;
+        writeln!(
+            f,
+            "Start this master with the same configuration. It catches up with the \
+                     cluster before it can vote:"
+        )?;
         write!(f, "    saltern-master run")
     }
 }
@@ -191,7 +196,7 @@ pub fn credentials_from_grant(
 ) -> Result<Credentials, String> {
     if grant.ca.fingerprint() != pinned {
         return Err(format!(
-            "its CA has fingerprint {}, the token says {pinned}",
+            "its CA has the fingerprint {}, but {pinned} was expected",
             grant.ca.fingerprint()
         ));
     }
@@ -202,7 +207,7 @@ pub fn credentials_from_grant(
 
     let mut state_secret = Zeroizing::new([0; 32]);
     hex::decode_to_slice(&grant.state_secret, state_secret.as_mut_slice())
-        .map_err(|_| "the state secret is not 64 hexadecimal digits".to_owned())?;
+        .map_err(|_| "the cluster encryption key is not 64 hexadecimal digits".to_owned())?;
 
     let pem = |what: &str, text: &str| {
         certificate_from_pem(what, text).map_err(|error| error.to_string())
@@ -232,7 +237,7 @@ pub fn credentials_from_grant(
     let master_list =
         credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
     if master_list.master(credentials.master).is_none() {
-        return Err("its master list does not name this machine".into());
+        return Err("its master list does not include this machine".into());
     }
 
     Ok(credentials)
@@ -264,14 +269,24 @@ async fn request_grant(
     };
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect)
         .await
-        .map_err(|_| try_another(&format!("no connection within {} s", CONNECT_TIMEOUT.as_secs())))?
+        .map_err(|_| {
+            try_another(&format!(
+                "timed out after {} s while connecting",
+                CONNECT_TIMEOUT.as_secs()
+            ))
+        })?
         .map_err(|error| try_another(&error))?;
 
     let host = address.to_string();
     let exchange = post_json(stream, &host, "/v1/cluster/join", Some(request_id), request);
     let (status, body) = tokio::time::timeout(RESPONSE_TIMEOUT, exchange)
         .await
-        .map_err(|_| try_another(&format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))?
+        .map_err(|_| {
+            try_another(&format!(
+                "timed out after {} s waiting for a response",
+                RESPONSE_TIMEOUT.as_secs()
+            ))
+        })?
         .map_err(|error| try_another(&error))?;
 
     if status.is_success() {
@@ -282,7 +297,7 @@ async fn request_grant(
 
     // Another master may help after a temporary error. All other errors are final.
     let Ok(ApiErrorBody { error: failure }) = serde_json::from_slice(&body) else {
-        return Err(try_another(&format!("it answered with HTTP status {status}")));
+        return Err(try_another(&format!("unexpected response with HTTP status {status}")));
     };
 
     match failure.code {

@@ -52,7 +52,10 @@ const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapError {
     /// The directory is not empty.
-    #[error("{dir} is not empty ({found}): choose another data_dir, or move what is there away")]
+    #[error(
+        "the data directory {dir} is not empty ({found}); move its contents elsewhere, or \
+             choose another `data_dir`"
+    )]
     Occupied {
         /// The data directory.
         dir: PathBuf,
@@ -71,7 +74,7 @@ pub enum BootstrapError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The root key could not be written.
-    #[error("{path}: {cause}; nothing was bootstrapped")]
+    #[error("cannot write the root key to {path}: {cause}; no cluster was created")]
     RootKey {
         /// The path of the root key file.
         path: PathBuf,
@@ -138,7 +141,7 @@ pub fn api_token(disk: &dyn Disk, path: &Path) -> std::io::Result<Option<Zeroizi
     let text = std::str::from_utf8(&bytes).map_err(|_| {
         std::io::Error::new(
             std::io::ErrorKind::InvalidData,
-            format!("{}: not text", path.display()),
+            format!("the API token file {} is not valid UTF-8 text", path.display()),
         )
     })?;
     Ok(Some(Zeroizing::new(text.trim().to_owned())).filter(|token| !token.is_empty()))

@@ -65,9 +65,8 @@ const PUBLIC_BYTES_MAX: u64 = 1024 * 1024;
 pub enum RejoinError {
     /// This directory is not quarantined.
     #[error(
-        "{dir} is not quarantined: `saltern-master check` verifies it, \
-         and `--force` gives this master a fresh id all the same; \
-         what it holds now would be moved aside"
+        "{dir} is not quarantined, so there is no need to rejoin; verify it with `saltern-master \
+         check`, or pass --force to move its data aside and rejoin under a new id anyway"
     )]
     NotQuarantined {
         /// The data directory.
@@ -83,7 +82,10 @@ pub enum RejoinError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// The locally stored master list is not valid.
-    #[error("the master list in {dir} is not valid: {cause}")]
+    #[error(
+        "cannot rejoin: the master list in {dir} is invalid: {cause}; empty the directory and \
+             run `saltern-master join` with a new token"
+    )]
     MasterList {
         /// The data directory.
         dir: PathBuf,
@@ -92,9 +94,9 @@ pub enum RejoinError {
     },
     /// There is no other master to rejoin from.
     #[error(
-        "{name} is the only master that its master list names: \
-         there is no other copy to come back from. \
-         Restore a backup, or bootstrap a new cluster in another directory; {dir} stays as it is"
+        "cannot rejoin: {name} is the only master in its master list, so there is no other copy \
+         of the data; restore a backup (see runbook/restore.md in the documentation) or \
+         initialise a new cluster in another directory; {dir} was not changed"
     )]
     Alone {
         /// This master's name.
@@ -103,11 +105,12 @@ pub enum RejoinError {
         dir: PathBuf,
     },
     /// No other master responded. There is one message per master.
-    #[error("no other master could be asked: {}; see that one of them runs and is reachable, then try again \
-         (a master that was removed from its cluster joins again with a token)", .0.join("; "))]
+    #[error("cannot rejoin through any other master: {}; check that one of them is running and \
+             reachable, then try again (a master that was removed from the cluster must use \
+             `saltern-master join` instead)", .0.join("; "))]
     Unreached(Vec<String>),
     /// A master refused the request.
-    #[error("{master} refused: {failure}")]
+    #[error("{master} refused the request to rejoin: {failure}")]
     Refused {
         /// The refusing master's name and address.
         master: String,
@@ -115,7 +118,7 @@ pub enum RejoinError {
         failure: ApiError,
     },
     /// A grant contradicts this master's old credentials or master list.
-    #[error("{master} sent a grant that cannot be used: {cause}")]
+    #[error("cannot rejoin: {master} sent unusable credentials: {cause}")]
     Grant {
         /// The granting master's name and address.
         master: String,
@@ -123,7 +126,10 @@ pub enum RejoinError {
         cause: String,
     },
     /// A file cannot be written or moved.
-    #[error("{path}: {source}; make room or mend the permissions, then run the same command again")]
+    #[error(
+        "cannot rejoin: {path}: {source}; free up disk space or fix the permissions, then run \
+             the same command again"
+    )]
     File {
         /// The file's path.
         path: PathBuf,
@@ -168,13 +174,17 @@ pub struct Rejoined {
 
 impl fmt::Display for Rejoined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "quarantined for {}", self.cause)?;
-        writeln!(f, "moved aside     {}", self.quarantine_dir.display())?;
+        writeln!(f, "reason          {}", self.cause)?;
+        writeln!(f, "old data        {}", self.quarantine_dir.display())?;
         let by = self.granted_by.as_deref().unwrap_or("an earlier run of this command");
         writeln!(f, "granted by      {by}")?;
-        writeln!(f, "master          {} is {} from now on", self.name, self.master)?;
+        writeln!(f, "master          {} now has the id {}", self.name, self.master)?;
         writeln!(f)?;
-        writeln!(f, "Start it with the same configuration; it catches up and then votes:")?;
+        writeln!(
+            f,
+            "Start this master with the same configuration. It catches up with the \
+                     cluster before it can vote:"
+        )?;
         write!(f, "    saltern-master run")
     }
 }
@@ -232,7 +242,7 @@ fn ensure_quarantined(
         // The record itself is damaged and has no time. Rewrite it, because the directory for the
         // old data is named after that time.
         Some(damaged) => damaged.cause,
-        None if force => "an operator's wish (--force)".into(),
+        None if force => "an operator ran `saltern-master rejoin --force`".into(),
         None => return Err(RejoinError::NotQuarantined { dir: dir.into() }),
     };
 
@@ -303,7 +313,11 @@ async fn obtain_credentials(
     let fresh =
         credentials_from_grant(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
-        return Err(unusable(format!("master {} of cluster {}", fresh.master, fresh.cluster)));
+        return Err(unusable(format!(
+            "they are for master {} of cluster {}, but a new id in this \
+                                 cluster was expected",
+            fresh.master, fresh.cluster
+        )));
     }
 
     fresh.store(disk, staging_dir)?;
@@ -345,7 +359,7 @@ async fn request_grant_from_peers(
             }
             Ok(Response::Failed(cause)) => unreached.push(format!("{master}: {cause}")),
             Ok(_) => unreached.push(format!(
-                "{master}: it answered with something else; do all masters run one version?"
+                "{master}: unexpected response (check that all masters run the same version)"
             )),
             Err(error) => unreached.push(format!("{master}: {error}")),
         }

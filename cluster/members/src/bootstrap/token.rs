@@ -29,12 +29,15 @@ const SECRET_CONTEXT: &str = "saltern join token secret";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is empty.
-    #[error("the join token is empty: `saltern cluster join-token` prints one")]
+    #[error(
+        "the join token is empty; create one with `saltern cluster join-token` on an existing \
+             master"
+    )]
     Empty,
     /// The text is too long to be a token.
     #[error(
-        "the join token has {chars} characters, at most {TOKEN_CHARS_MAX} make sense: \
-         pass the token only"
+        "the join token has {chars} characters, which exceeds the limit of {TOKEN_CHARS_MAX}; \
+         pass only the token"
     )]
     Long {
         /// The length of the text in characters.
@@ -42,15 +45,18 @@ pub enum TokenError {
     },
     /// The text contains a character that cannot occur in a token.
     #[error(
-        "the join token holds the character {0:?}: a token is letters, digits, \
-         '-' and '_' in one line"
+        "the join token contains the invalid character {0:?}; copy it again as one line of \
+         letters, digits, '-' and '_'"
     )]
     Character(char),
     /// The token is truncated, or a character has changed.
-    #[error("the join token is incomplete or damaged: copy it again, whole")]
+    #[error("the join token is incomplete or damaged; copy all of it again")]
     Damaged,
     /// The token is intact, but has a format that this build does not understand.
-    #[error("the join token cannot be read: {0}")]
+    #[error(
+        "cannot decode the join token: {0}; check that this machine runs the same version as \
+             the cluster"
+    )]
     Foreign(CodecError),
 }
 

@@ -37,8 +37,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(8);
 pub enum LeaseError {
     /// Another drill holds the lease on this master.
     #[error(
-        "the drill {drill} ({title}) has this master for another {left_s} s: one drill at a time; \
-         wait for its end"
+        "drill {drill} ({title}) has reserved this master for another {left_s} s, and only one \
+         drill can run at a time; wait for it to finish"
     )]
     Taken {
         /// The id of the drill that holds the lease.
@@ -50,12 +50,12 @@ pub enum LeaseError {
     },
     /// The drill with this id does not hold the lease on this master.
     #[error(
-        "the drill {0} has no lease on this master: it ran out, or was never taken; \
-         begin the drill again"
+        "drill {0} has not reserved this master, or its reservation has expired; run the drill \
+         again"
     )]
     NoLease(String),
     /// A number in the request is outside its allowed range.
-    #[error("{what} is {value}: it must be {bounds}")]
+    #[error("invalid drill request: {what} is {value}, but must be {bounds}")]
     OutOfRange {
         /// A description of the number.
         what: &'static str,
@@ -65,7 +65,10 @@ pub enum LeaseError {
         bounds: String,
     },
     /// The maximum number of faults is already active.
-    #[error("this master suffers {FAULTS_MAX} faults already: revert them first")]
+    #[error(
+        "this master already has the maximum of {FAULTS_MAX} injected faults; use fewer \
+             faults at a time in the drill's scenario"
+    )]
     TooManyFaults,
 }
 
@@ -161,7 +164,7 @@ impl ActiveFaults {
     ) -> Result<(), LeaseError> {
         self.expire(now);
 
-        check_range("the lease in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
+        check_range("the reservation time in milliseconds", lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
 
         check_range(
             "the length of the drill's id in bytes",
@@ -205,7 +208,7 @@ impl ActiveFaults {
         now: Duration,
     ) -> Result<(), LeaseError> {
         check_range(
-            "the number of things to undo",
+            "the number of changes to undo",
             undo_list.undos.len() as u64,
             0,
             UNDOS_MAX as u64,
@@ -240,11 +243,11 @@ impl ActiveFaults {
         now: Duration,
     ) -> Result<(), LeaseError> {
         self.require_lease(drill, now)?;
-        check_range("the time that a fault lasts, in milliseconds,", duration_ms, 1, FAULT_MS_MAX)?;
+        check_range("the duration of a fault in milliseconds", duration_ms, 1, FAULT_MS_MAX)?;
 
         match &fault {
             Fault::Crash { down_ms: ms } | Fault::Freeze { duration_ms: ms } => {
-                check_range("the time without the master, in milliseconds,", *ms, 1, DOWN_MS_MAX)?;
+                check_range("the master's downtime in milliseconds", *ms, 1, DOWN_MS_MAX)?;
             }
             Fault::Slow { delay_ms, .. } => {
                 check_range("the delay in milliseconds", *delay_ms, 1, DELAY_MS_MAX)?

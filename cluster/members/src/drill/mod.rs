@@ -133,8 +133,8 @@ impl Drill {
             let ended = self.with_faults(|active_faults, now| active_faults.expire(now));
             if ended {
                 tracing::warn!(
-                    "a drill's fault was reverted here: its time is over, \
-                     or its coordinator is silent"
+                    "reverted a fault that a drill injected on this master, because its time was \
+                     up or `saltern drill run` stopped responding; no action is needed"
                 );
             }
         }

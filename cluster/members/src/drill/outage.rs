@@ -78,14 +78,17 @@ pub async fn wait_out_simulated_crash() {
     };
 
     let mut remaining = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
-    eprintln!("saltern-master: a drill has this master down for {} ms", remaining.as_millis());
+    eprintln!(
+        "saltern-master: a drill is simulating a crash; this master will start in {}",
+        saltern_wire::time::human(remaining)
+    );
 
     while remaining > Duration::ZERO {
         // Outside systemd this does nothing.
         let _ = sd_notify::notify(&[
             sd_notify::NotifyState::Watchdog,
             sd_notify::NotifyState::Status(
-                "down: a drill crashed this master, it comes back by itself",
+                "down: a drill is simulating a crash; this master will restart automatically",
             ),
         ]);
 
@@ -116,7 +119,10 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
     // The helper writes one byte when it is ready.
     let mut ready = [0; 1];
     let Some(mut stdout) = child.stdout.take() else {
-        return Err(io::Error::other("the child has no stdout"));
+        return Err(io::Error::other(
+            "cannot freeze this master for a drill: the helper process that \
+                                 resumes it has no standard output, which is a bug",
+        ));
     };
 
     let read = tokio::time::timeout(CHILD_READY_TIMEOUT, stdout.read_exact(&mut ready)).await;
@@ -126,7 +132,10 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
         Err(_) => {
             // Without the helper nothing would end the freeze, so do not begin it.
             let _ = child.kill().await;
-            return Err(io::Error::other("the child that is to end the freeze is not ready"));
+            return Err(io::Error::other(
+                "cannot freeze this master for a drill: the helper process that \
+                                 resumes it did not start in time",
+            ));
         }
     }
 
@@ -159,7 +168,7 @@ fn set_watchdog_timeout(timeout: Option<Duration>) {
 /// Fails if `parent` is 0, or if writing to stdout or sending the signal fails.
 pub async fn thaw(parent: i32, after: Duration) -> io::Result<()> {
     let Some(parent) = Pid::from_raw(parent) else {
-        return Err(io::Error::other("0 is no process"));
+        return Err(io::Error::other("invalid process id 0"));
     };
 
     let mut stdout = io::stdout();

@@ -64,7 +64,8 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
             tracing::warn!(
                 drill,
                 count = undos.len(),
-                "a drill's coordinator is gone: the masters undo the changes that it left"
+                "`saltern drill run` stopped responding during a drill; the masters are undoing \
+                 the drill's changes"
             );
             queue.extend(undos.into_iter().map(|undo| PendingUndo {
                 drill: drill.clone(),
@@ -78,10 +79,12 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
         let Some(result) = stop.run_until_cancelled(cleanup.undo(&next)).await else { return };
         match result {
             Ok(()) => {
-                tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that a drill left")
+                tracing::warn!(drill = next.drill, undo = %next.undo, "undid a change that an interrupted drill left behind; no action \
+                                 is needed")
             }
             Err(reason) => {
-                tracing::warn!(drill = next.drill, undo = %next.undo, cause = reason, "not undone yet");
+                tracing::warn!(drill = next.drill, undo = %next.undo, cause = reason, "cannot undo a change that an interrupted drill left behind; \
+                                 retrying");
                 next.attempts += 1;
                 queue.push_back(next);
             }

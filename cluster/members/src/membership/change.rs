@@ -91,10 +91,10 @@ impl MemberAdmin<'_> {
         {
             let (now_generation, now_version) = plan.view.master_list;
             let message = format!(
-                "the masters changed while you decided: your plan was made upon generation \
-                 {generation}, version {version} of the master list, now it is {now_generation}, \
-                 {now_version}. Nothing was changed; \
-                 look at `saltern cluster status` and ask again"
+                "the master list changed after this change was planned (from generation \
+                 {generation}, version {version} to generation {now_generation}, version \
+                 {now_version}); nothing was changed, so check `saltern cluster status` and try \
+                 again"
             );
             return Err(ApiError::new(ApiErrorCode::Conflict, message));
         }
@@ -114,11 +114,12 @@ impl MemberAdmin<'_> {
         let master_list = self.master_list()?;
 
         let started = self.consensus.clock().monotonic();
-        let from = self
-            .consensus
-            .quorum()
-            .leader
-            .ok_or_else(|| transfer_error("no master leads at the moment"))?;
+        let from = self.consensus.quorum().leader.ok_or_else(|| {
+            transfer_error(
+                "the cluster has no leader at the moment; check `saltern cluster \
+                                 status` and try again",
+            )
+        })?;
         let to = match &request.to {
             Some(target) => Some(self.resolve_transfer_target(&master_list, target)?),
             None => None,
@@ -126,7 +127,7 @@ impl MemberAdmin<'_> {
 
         let name_of = |id: MasterId| saltern_wire::master::master_name(Some(&master_list), id);
         if to == Some(from) || request.dry_run {
-            let to = to.map_or_else(|| "a voter that keeps up".into(), name_of);
+            let to = to.map_or_else(|| "an up-to-date voter".into(), name_of);
             return Ok(TransferResponse { from: name_of(from), to, changed: false, took_ms: 0 });
         }
 
@@ -148,7 +149,8 @@ impl MemberAdmin<'_> {
                 }
                 Ok(_) => {
                     return Err(transfer_error(
-                        "the leader answered with something else; do all masters run one version?",
+                        "the leader sent an unexpected response; check that all masters run the \
+                         same version",
                     ));
                 }
                 Err(error) => return Err(transfer_error(&error.to_string())),
@@ -164,7 +166,8 @@ impl MemberAdmin<'_> {
 
         if tokio::time::timeout(TRANSFER_TIMEOUT, leader_changed).await.is_err() {
             let message = format!(
-                "{} was asked to lead and does not yet: look at `saltern cluster status`",
+                "leadership was offered to {}, but it has not become the leader yet; check \
+                 `saltern cluster status`",
                 name_of(successor)
             );
             return Err(ApiError::new(ApiErrorCode::Unknown, message));
@@ -194,18 +197,24 @@ impl MemberAdmin<'_> {
         let refuse = |reason: &str| {
             Err(ApiError::new(
                 ApiErrorCode::Conflict,
-                format!("{} cannot lead: {reason}", record.name),
+                format!("{} cannot become the leader: {reason}", record.name),
             ))
         };
 
         if !self.consensus.group().leader_state().voters.contains(&record.id) {
-            return refuse("it does not vote. Promote it first, or choose another one");
+            return refuse(
+                "it is not a voter; promote it with `saltern cluster promote`, or \
+                           choose another master",
+            );
         }
         if !self.consensus.reachable().contains(&record.id) {
-            return refuse("it does not answer. Start it, or choose another one");
+            return refuse("it is unreachable; start it, or choose another master");
         }
         if record.state == saltern_wire::master::MasterState::Draining {
-            return refuse("it is draining. Undrain it first, or choose another one");
+            return refuse(
+                "it is draining; run `saltern cluster undrain` for it, or choose \
+                           another master",
+            );
         }
 
         Ok(record.id)
@@ -238,7 +247,8 @@ impl MemberAdmin<'_> {
             let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
             if !names.is_empty() {
                 plan.view.warnings.push(format!(
-                    "it could read these secrets; give them new values afterwards: {}",
+                    "the removed master could read these secrets, so change them afterwards with \
+                     `saltern secret set`: {}",
                     names.join(", ")
                 ));
             }
@@ -288,10 +298,13 @@ impl MemberAdmin<'_> {
     fn master_list(&self) -> Result<MasterList, ApiError> {
         let signed = self.consensus.tables().master_list();
         let message =
-            "this master has not caught up with its cluster yet: try again, or ask another one";
+            "this master has not caught up with its cluster yet; try again, or use another master";
         let signed = signed.ok_or_else(|| ApiError::new(ApiErrorCode::NoQuorum, message))?;
         signed.decode_unverified().map_err(|error| {
-            ApiError::new(ApiErrorCode::Internal, format!("the master list: {error}"))
+            ApiError::new(
+                ApiErrorCode::Internal,
+                format!("the stored master list is corrupt: {error}"),
+            )
         })
     }
 
@@ -313,14 +326,14 @@ impl MemberAdmin<'_> {
             // The change is committed but not signed yet. The leader will get it signed, and the
             // response tells the operator what is still pending.
             Err(MasterListChangeError::Unsigned(error)) => {
-                tracing::warn!(%error, "a master list that was decided on waits to be signed");
+                tracing::warn!(%error, "a change to the master list is committed but not signed yet; the \
+                                 leader will retry");
                 Ok(())
             }
             Err(MasterListChangeError::Refused(CommandError::Conflict(reason))) => {
                 let message = format!(
-                    "another change of the masters was made at the same moment and won; \
-                     nothing of yours was done ({reason}). \
-                     Look at `saltern cluster status` and ask again"
+                    "another change to the masters was made at the same time, so yours was not \
+                     applied ({reason}); check `saltern cluster status` and try again"
                 );
                 Err(ApiError::new(ApiErrorCode::Conflict, message))
             }
@@ -361,22 +374,24 @@ impl MemberAdmin<'_> {
             MemberChange::Promote => {
                 let lag = self.situation(master_list).lag.get(&id).copied();
                 Some(match lag {
-                    Some(lag) if lag > super::LAG_MAX => format!("{name} lacks {lag} entries"),
-                    Some(_) | None => format!("{name} does not vote yet"),
+                    Some(lag) if lag > super::LAG_MAX => {
+                        format!("{name} is still {lag} log entries behind")
+                    }
+                    Some(_) | None => format!("{name} is not a voter yet"),
                 })
             }
             MemberChange::Demote if !is_voter && !group.joint && role == Some(Role::Learner) => {
                 None
             }
             MemberChange::Demote if self.consensus.quorum().leader == Some(id) => {
-                Some(format!("{name} still leads"))
+                Some(format!("{name} is still the leader"))
             }
-            MemberChange::Demote => Some(format!("{name} still votes")),
+            MemberChange::Demote => Some(format!("{name} is still a voter")),
             MemberChange::Remove if master_list.master(id).is_some() => {
-                Some(format!("the master list still names {name}"))
+                Some(format!("{name} is still in the master list"))
             }
             MemberChange::Remove if is_voter || group.learners.contains(&id) || group.joint => {
-                Some(format!("{name} is still a member of the group"))
+                Some(format!("{name} is still a Raft member"))
             }
 
             // The master is gone, but it knew the key that encrypts secrets. That key must be
@@ -387,11 +402,11 @@ impl MemberAdmin<'_> {
             MemberChange::Drain
                 if self.consensus.quorum().leader == Some(id) && group.voters.len() > 1 =>
             {
-                Some(format!("{name} still leads"))
+                Some(format!("{name} is still the leader"))
             }
             MemberChange::Drain => match self.presence.sessions_of(id).unwrap_or(0) {
                 0 => None,
-                minions => Some(format!("{name} still has {minions} minions")),
+                minions => Some(format!("{name} still has {}", super::minion_count(minions))),
             },
             MemberChange::Undrain => None,
         }
@@ -404,7 +419,8 @@ impl MemberAdmin<'_> {
         let secrets = self.consensus.tables().secret_epochs().ok()?;
         (secrets.desired_epoch > secrets.epoch).then(|| {
             format!(
-                "the state secret {} is not in force yet, {} is",
+                "the new cluster encryption key (number {}) is not in use yet; the current one is \
+                 number {}",
                 secrets.desired_epoch, secrets.epoch
             )
         })
@@ -421,20 +437,20 @@ pub async fn transfer_own_leadership(
     to: Option<MasterId>,
 ) -> Result<MasterId, String> {
     if !consensus.group().leader_state().is_self {
-        return Err("this master does not lead (any more): try again".into());
+        return Err("this master is no longer the leader; try again".into());
     }
 
     let no_successor =
-        "no other voter keeps up, answers and stays: look at `saltern cluster status`";
+        "no other voter is reachable, up to date and not draining; check `saltern cluster status`";
     let successor = to.or_else(|| super::drain::choose_successor(consensus)).ok_or(no_successor)?;
-    tracing::info!(%successor, "handing leadership over, as an operator asked");
+    tracing::info!(%successor, "transferring leadership at an operator's request");
     consensus.group().transfer(successor).await.map_err(|error| error.to_string())?;
     Ok(successor)
 }
 
 /// Builds the `Conflict` error for a leadership transfer that did not happen.
 fn transfer_error(reason: &str) -> ApiError {
-    ApiError::new(ApiErrorCode::Conflict, format!("leadership was not handed over: {reason}"))
+    ApiError::new(ApiErrorCode::Conflict, format!("cannot transfer leadership: {reason}"))
 }
 
 /// Guards the planned removal of a master against the loss of files. `survey` lists the revisions
@@ -454,16 +470,15 @@ fn protect_last_copies(plan: &mut MembershipPlan, survey: &Survey) {
     let name = &view.name;
     if environments.is_empty() {
         view.warnings.push(format!(
-            "{name} may have the last copy of {lost} earlier revisions of files or pillar: \
-             bring it back first if you can"
+            "{name} may have the only copy of earlier revisions of files or pillar ({lost} in \
+             total); bring it back online first if you can"
         ));
         return;
     }
 
     view.refused = Some(format!(
-        "{name} may have the last copy of the current revision of {}. \
-         Bring it back first, push those files again, or give them up with `saltern files \
-         remove`",
+        "{name} may have the only copy of the current revision of {}; bring it back online first, \
+         push those files again, or discard them with `saltern files remove`",
         environments.join(", ")
     ));
 

@@ -187,7 +187,7 @@ pub async fn move_minions_while_draining(
 
         if !consensus.is_draining() {
             if drain.take().is_some() {
-                tracing::info!("this master takes minions again");
+                tracing::info!("this master is no longer draining and accepts minions again");
             }
             continue;
         }
@@ -203,7 +203,7 @@ pub async fn move_minions_while_draining(
             let total = sessions.roster().list().len();
             tracing::info!(
                 minions = total,
-                "this master is draining: its minions are asked to move"
+                "this master is draining; asking its minions to move to other masters"
             );
 
             Drain {
@@ -247,7 +247,7 @@ pub async fn prepare_shutdown(consensus: &Consensus, sessions: &Sessions) {
     if tokio::time::timeout(PENDING_WRITES_TIMEOUT, finished).await.is_err() {
         tracing::warn!(
             under_way = consensus.pending_proposals(),
-            "some writes are still under way; ending anyway"
+            "shutting down with writes still in progress; their clients may have to retry them"
         );
     }
 }
@@ -262,9 +262,10 @@ async fn hand_over(consensus: &Consensus) {
 
     match choose_successor(consensus) {
         Some(successor) => {
-            tracing::info!(%successor, "handing leadership over before ending");
+            tracing::info!(%successor, "transferring leadership before shutting down");
             if let Err(error) = consensus.group().transfer(successor).await {
-                tracing::warn!(%error, "leadership was not handed over");
+                tracing::warn!(%error, "cannot transfer leadership before shutting down; the other \
+                                 masters will elect a new leader");
                 return;
             }
 
@@ -274,13 +275,17 @@ async fn hand_over(consensus: &Consensus) {
                 }
             };
             if tokio::time::timeout(HAND_OVER_TIMEOUT, handed).await.is_err() {
-                tracing::warn!("no other master leads yet; ending anyway");
+                tracing::warn!(
+                    "shutting down before another master has taken over leadership; \
+                                the other masters will elect a new leader"
+                );
             }
         }
         None => {
             tracing::warn!(
-                "no other voter keeps up and answers: the others elect a leader after this one has \
-                 ended"
+                "no other voter is reachable and up to date, so leadership is not transferred \
+                 before shutting down; the other masters will elect a leader if they have a \
+                 quorum"
             )
         }
     }
@@ -309,7 +314,7 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     }
 
     let total = sessions.roster().list().len();
-    let mut mover = MinionMover::new(consensus.now(), "this master ends");
+    let mut mover = MinionMover::new(consensus.now(), "this master is shutting down");
 
     // Spread the requests over one millisecond per minion. Stop early if no minion is left to ask.
     let spread = Duration::from_millis(cast::saturating::<u64>(total)).min(LEAVE_SPREAD_MAX);
@@ -335,7 +340,8 @@ async fn move_all(consensus: &Consensus, sessions: &Sessions) {
     if tokio::time::timeout(SHUTDOWN_MOVE_TIMEOUT, moved).await.is_err() {
         tracing::warn!(
             minions = sessions.roster().counts().accepted,
-            "some minions have not moved yet; ending anyway"
+            "shutting down before all minions have moved; they will reconnect to other masters \
+             automatically"
         );
     }
 }

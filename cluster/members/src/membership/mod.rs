@@ -50,5 +50,10 @@ pub fn is_active_leader(consensus: &Consensus) -> bool {
     quorum.fresh && quorum.leader == Some(consensus.id())
 }
 
+/// Formats a number of minions, such as `1 minion` or `3 minions`.
+fn minion_count(count: u64) -> String {
+    if count == 1 { "1 minion".into() } else { format!("{count} minions") }
+}
+
 #[cfg(test)]
 mod tests;

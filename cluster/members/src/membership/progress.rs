@@ -60,7 +60,10 @@ pub async fn log_catch_up_progress(consensus: Consensus) {
         let now = consensus.clock().monotonic();
         if group.voters.contains(&consensus.id()) {
             if progress.is_some() {
-                tracing::info!(applied = group.applied, "this master votes from now on");
+                tracing::info!(
+                    applied = group.applied,
+                    "this master has caught up and is now a voter"
+                );
             }
             return;
         }
@@ -73,7 +76,13 @@ pub async fn log_catch_up_progress(consensus: Consensus) {
         if missing > LAG_MAX && polls.is_multiple_of(POLLS_PER_LOG_LINE) {
             let percent = group.applied.saturating_mul(100) / target.max(1);
             let left_s = progress.time_remaining(target).map(|left| left.as_secs());
-            tracing::info!(applied = group.applied, of = target, percent, left_s, "catching up");
+            tracing::info!(
+                applied = group.applied,
+                of = target,
+                percent,
+                left_s,
+                "this master is catching up with the cluster's log"
+            );
         }
 
         if missing <= LAG_MAX && group.learners.contains(&consensus.id()) && !logged_caught_up {
@@ -81,7 +90,8 @@ pub async fn log_catch_up_progress(consensus: Consensus) {
             tracing::info!(
                 applied = group.applied,
                 of = target,
-                "caught up; the leader gives a vote if there is room"
+                "this master has caught up as a learner; the leader will promote it if it is \
+                 meant to be a voter"
             );
         }
 

@@ -33,8 +33,8 @@ pub async fn check_removal(credentials: &Credentials, mesh: &Arc<Mesh>) -> Optio
     }
 
     tracing::warn!(
-        "the master list does not name this master: asking the others whether they still count on \
-         it"
+        "this master is not in its stored master list; checking with the other masters whether it \
+         was removed"
     );
     mesh.update_addresses(&stored);
 

@@ -112,7 +112,10 @@ pub(crate) async fn rotate_if_wanted(
 
     // Store the secret on this master's disk, unless the log has abandoned it meanwhile.
     if !store_if_committed(consensus, credentials, epoch, &secret).await? {
-        return Err(format!("the state secret {epoch} was given up before it was handed out"));
+        return Err(format!(
+            "new cluster encryption key number {epoch} was abandoned before it was \
+                            distributed"
+        ));
     }
 
     // The secret may come into force only after a majority of the voters has stored it.
@@ -122,13 +125,14 @@ pub(crate) async fn rotate_if_wanted(
     let needed = majority(voters.len());
     if held_by < needed {
         return Err(format!(
-            "the new state secret is on the disks of {held_by} of {} voters, {needed} are needed",
+            "only {held_by} of {} voters have stored the new cluster encryption key, need \
+             {needed}",
             voters.len()
         ));
     }
 
     propose(consensus, SecretCommand::Rotate { epoch, secret_check }).await?;
-    tracing::info!(epoch, masters = holders.len(), "a new state secret is in force");
+    tracing::info!(epoch, masters = holders.len(), "rotated the cluster encryption key");
     Ok(())
 }
 
@@ -142,7 +146,7 @@ async fn draw_next(
     master_list: &MasterList,
     epoch: u64,
 ) -> Result<(Zeroizing<[u8; 32]>, DrawnSecret), String> {
-    let ca = consensus.tables().ca().ok_or("there is no cluster yet")?;
+    let ca = consensus.tables().ca().ok_or("this master has no cluster state yet")?;
 
     // The current secret is lost if neither this master nor any peer has it.
     let is_lost = credentials.ring.current_secret(&ca).is_none()
@@ -154,8 +158,8 @@ async fn draw_next(
         // A hostile leader can put a secret in force that only it knows. That must not block the
         // rotation after its removal.
         tracing::error!(
-            "no master holds the state secret in force, so it is replaced: \
-             set all values of `saltern secret` again"
+            "no master has the current cluster encryption key, so it is being replaced and stored \
+             secrets are lost; set each one again with `saltern secret set`"
         );
         make_secret_check(&secret, entropy)
     } else {
@@ -222,12 +226,16 @@ pub async fn accept_secret(
     // A slow follower gets the request after a majority has put the secret in force. It fetches the
     // secret by itself.
     if consensus.tables().ca().is_some_and(|ca| secret_matches_check(secret, &ca.secret_check)) {
-        return Err(format!("the state secret {epoch} is in force already"));
+        return Err(format!(
+            "cluster encryption key number {epoch} is already in use; no action is \
+                            needed"
+        ));
     }
 
     let reason = format!(
-        "the log has not committed to this state secret: if master {sender} goes on sending such, \
-         remove it"
+        "refused a cluster encryption key that the cluster has not agreed on; if master {sender} \
+         keeps sending such keys, it may be compromised and should be removed with `saltern \
+         cluster remove`"
     );
     let actor = Actor { name: format!("master {sender}"), role: Role::Admin, token: None };
     consensus
@@ -278,7 +286,7 @@ async fn store_secret(
         .await;
     stored
         .and_then(|stored| stored)
-        .map_err(|error| format!("a state secret cannot be kept on disk: {error}"))
+        .map_err(|error| format!("cannot write the cluster encryption key to disk: {error}"))
 }
 
 /// Returns the epoch and the value of the state secret in force, for the master `requester`.
@@ -298,7 +306,10 @@ pub async fn secret_for_peer(
     // Read the master list last. This proves that the requester was still a member when the secret
     // was read.
     if master_list(consensus).is_none_or(|master_list| master_list.master(requester).is_none()) {
-        return Err(format!("master {requester} is not in the master list"));
+        return Err(format!(
+            "refused to send the cluster encryption key to master {requester}, \
+                            which is not in the master list"
+        ));
     }
     Ok(secret.map(|secret| (epoch, SecretBytes(secret))))
 }
@@ -339,7 +350,8 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                         confirmed_check = Some(ca.secret_check);
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "the state secret in force is not noted on disk; trying again")
+                        tracing::warn!(%error, "cannot record on disk which cluster encryption key is current; \
+                                 retrying")
                     }
                 }
             }
@@ -397,11 +409,15 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
         }
 
         if let Err(cause) = store_secret(consensus, credentials, epoch, &secret, None).await {
-            tracing::warn!(cause, "trying again");
+            tracing::warn!(
+                cause,
+                "cannot store the cluster encryption key that another master \
+                                 sent; retrying"
+            );
             return FetchOutcome::Unknown;
         }
 
-        tracing::info!(from = %other, epoch, "was given the state secret in force");
+        tracing::info!(from = %other, epoch, "received the current cluster encryption key from another master");
         return FetchOutcome::Held;
     }
 

@@ -54,7 +54,11 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
 
         hand_over_if_disk_low(&consensus).await;
         if let Err(cause) = sweep(&consensus, &files, &credentials, &mut absences).await {
-            tracing::info!(cause, "a change of the masters has to wait; trying again");
+            tracing::info!(
+                cause,
+                "cannot complete a change to the cluster's masters or keys yet; \
+                                 retrying"
+            );
             tokio::time::sleep(SWEEP_INTERVAL * 2).await;
         }
     }
@@ -155,8 +159,8 @@ async fn sweep(
         }
 
         replacement_result = Err(format!(
-            "an absent voter is not replaced while it may have the last copy of {lost}: \
-             bring it back, or push those files again"
+            "cannot replace an unreachable voter, because it may have the only copy of {lost}; \
+             bring it back online, or push those files again"
         ));
     }
 
@@ -202,7 +206,7 @@ async fn execute_step(
                 // Probe the future voters now, because one may have died since the last probe.
                 let responsive = responsive_masters(consensus, &new_voters).await;
                 reconcile::require_reachable_majority(&new_voters, &responsive)
-                    .map_err(|cause| format!("the voters cannot be changed yet: {cause}"))?;
+                    .map_err(|cause| format!("cannot change the voters yet: {cause}"))?;
 
                 // Give the future voters their shares of the CA's key first.
                 reshare_before_voter_change(consensus, &new_voters).await?;
@@ -212,27 +216,29 @@ async fn execute_step(
 
     match step {
         ReconcileStep::LeaveJointConsensus => {
-            tracing::info!("finishing a change of the voters that was left half done");
+            tracing::info!("finishing an interrupted change of the voters");
             group.finish_joint_change().await.map_err(to_message)
         }
         ReconcileStep::HandOver { successor, why } => {
-            tracing::info!(%successor, why, "this master hands leadership over");
+            tracing::info!(%successor, why, "transferring leadership to another master");
             group.transfer(successor).await.map_err(to_message)?;
             tokio::time::sleep(HAND_OVER_PAUSE).await;
             Ok(())
         }
         ReconcileStep::Remove(removed) => {
-            tracing::info!(master = %removed, "a master that left the master list leaves the group");
+            tracing::info!(master = %removed, "removing a master from Raft because it is no longer in the \
+                                 master list");
             group.remove(removed).await.map_err(to_message)
         }
         ReconcileStep::SetVoters { voters, why } => {
-            tracing::info!(why, "the voters change");
+            tracing::info!(why, "changing the set of voters");
             group.set_voters(voters).await.map_err(to_message)
         }
         ReconcileStep::AddLearner(learner) => {
             let Some(snapshot) = MembershipSnapshot::capture(consensus)? else { return Ok(()) };
             let Some(record) = snapshot.master_list.master(learner) else { return Ok(()) };
-            tracing::info!(master = %learner, name = record.name, "a master joins as a learner");
+            tracing::info!(master = %learner, name = record.name, "adding a new master as a learner, which does not vote until it \
+                                 has caught up");
             group.add_learner(learner, &record.endpoints.mesh).await.map_err(to_message)
         }
 
@@ -325,9 +331,11 @@ async fn hand_over_if_disk_low(consensus: &Consensus) {
         return;
     };
 
-    tracing::warn!(successor = successor.name, reason = %own, "handing leadership over");
+    tracing::warn!(successor = successor.name, reason = %own, "transferring leadership because this master is low on disk \
+                                 space; see runbook/disk-full.md in the documentation");
     if let Err(error) = consensus.group().transfer(successor.master).await {
-        tracing::warn!(%error, "leadership was not handed over; trying again");
+        tracing::warn!(%error, "cannot transfer leadership away from this master, which is low on \
+                                disk space; retrying");
     }
 
     tokio::time::sleep(HAND_OVER_PAUSE).await;

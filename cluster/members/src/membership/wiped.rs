@@ -36,8 +36,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reason that is recorded when a wiped master is quarantined.
-const QUARANTINE_REASON: &str = "the data directory holds this master's credentials and nothing else, \
-                     and the cluster counts on what it had acknowledged";
+const QUARANTINE_REASON: &str = "the data directory contains this master's credentials, but the \
+                                 data that it had acknowledged to the cluster is gone";
 
 /// Checks at start-up whether the data directory `dir` has lost its data. Returns the reason to
 /// quarantine the master, or `None` if it may start.
@@ -104,8 +104,8 @@ async fn ask_if_cluster_relies_on(
         if !logged {
             logged = true;
             tracing::info!(
-                "waiting for a leader of the cluster, before this master takes part for the first \
-                 time"
+                "this master has no data yet and is waiting for the cluster's leader before it \
+                 starts; if this lasts, check that the other masters are running and reachable"
             );
         }
 

@@ -64,26 +64,29 @@ impl fmt::Display for Recovered {
         writeln!(f, "master          {} ({}), the only voter", self.name, self.master)?;
 
         match self.last_kept_index {
-            Some(kept) => writeln!(f, "kept            every entry up to {kept}")?,
+            Some(kept) => writeln!(f, "kept            all log entries up to index {kept}")?,
             None => writeln!(
                 f,
-                "kept            what an earlier run of this command kept; \
-                 it was interrupted at its end"
+                "kept            the same entries as an earlier, interrupted run of this command"
             )?,
         }
 
         write!(f, "{}", self.files)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
         writeln!(f)?;
-        writeln!(f, "Minions come back by themselves. Start it with the same configuration:")?;
+        writeln!(
+            f,
+            "Minions reconnect automatically. Start this master with the same \
+                     configuration:"
+        )?;
         writeln!(f, "    saltern-master run")?;
         writeln!(
             f,
-            "Then let the others join, with empty data directories; \
-             under their old ids they are refused:"
+            "Then join the other masters, each with an empty data directory, because their old \
+             ids are refused:"
         )?;
-        writeln!(f, "    saltern cluster join-token      # here; prints a token")?;
-        write!(f, "    saltern-master join             # there; it asks for the token")
+        writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
+        write!(f, "    saltern-master join             # on the new master; prompts for the token")
     }
 }
 

@@ -43,8 +43,8 @@ pub enum RecoverError {
     Credentials(#[from] CredentialsError),
     /// The master is quarantined, so its data cannot be trusted.
     #[error(
-        "this master is quarantined ({cause}): recover on another survivor; \
-         only if there is none, restore a backup"
+        "cannot recover from this master because it is quarantined ({cause}); recover on another \
+         surviving master, or restore a backup if there is none"
     )]
     Quarantined {
         /// The reason for the quarantine.
@@ -63,12 +63,15 @@ pub enum RecoverError {
     #[error(transparent)]
     Pki(#[from] PkiError),
     /// This master has no replicated data because it never caught up, or no report was given.
-    #[error("this master has no replicated data (it never caught up): choose another survivor")]
+    #[error(
+        "cannot recover from this master: it never caught up, so it has no cluster state; \
+             choose another surviving master"
+    )]
     Empty,
     /// The master or a report belongs to a different cluster than the one that was given.
     #[error(
-        "this is a master of the cluster {held}, not of {given}: \
-         say --confirm {held} if it is the one you mean"
+        "this master belongs to cluster {held}, not {given}; pass --confirm {held} if this is the \
+         cluster that you want to recover"
     )]
     OtherCluster {
         /// The id of the cluster that the master belongs to.
@@ -78,8 +81,8 @@ pub enum RecoverError {
     },
     /// The root key is that of another cluster.
     #[error(
-        "the root key is of the CA {given}, this cluster's CA is {held}: \
-         bring the one that its `init` wrote; nothing changed"
+        "the root key belongs to the CA {given}, but this cluster's CA is {held}; pass the root \
+         key that `saltern-master init` wrote for this cluster; nothing was changed"
     )]
     OtherKey {
         /// The fingerprint of the cluster's CA.
@@ -89,12 +92,15 @@ pub enum RecoverError {
     },
     /// This master is the only voter, so it can start without a recovery.
     #[error(
-        "this master is the only voter: there is no other disk to miss, \
-         start it with `saltern-master run`"
+        "no recovery is needed, because this master is the only voter; start it with \
+         `saltern-master run`"
     )]
     OnlyVoter,
     /// A `--report` argument is not a valid report of a survivor.
-    #[error("{text:?} is no report of `saltern-master recover plan`: {cause}")]
+    #[error(
+        "invalid --report {text:?}: {cause}; pass the whole report line that `saltern-master \
+             recover plan` printed on the other master"
+    )]
     InvalidReport {
         /// The start of the rejected text.
         text: String,
@@ -102,7 +108,7 @@ pub enum RecoverError {
         cause: String,
     },
     /// A file cannot be read or written.
-    #[error("{path}: {source}; run the same command again")]
+    #[error("cannot recover: {path}: {source}; fix the cause, then run the same command again")]
     File {
         /// The path of the file.
         path: PathBuf,

@@ -179,11 +179,11 @@ impl fmt::Display for SurvivorReport {
         )?;
         writeln!(
             f,
-            "  last entry       {}, of term {}, made at {}",
+            "  last log entry   {}, of term {}, written at {}",
             self.last, self.last_term, self.last_time
         )?;
         writeln!(f, "  known committed  {}", self.committed)?;
-        writeln!(f, "  in the tables    {}", self.applied)?;
+        writeln!(f, "  applied          {}", self.applied)?;
         writeln!(f, "  voters           {}", list(&self.voters))?;
         writeln!(f, "  learners         {}", list(&self.learners))
     }
@@ -243,7 +243,7 @@ impl fmt::Display for RecoveryPlan {
         let surviving_voters = best.voters.len() - self.missing.len();
         writeln!(
             f,
-            "survivors   {surviving_voters} of {} voters are here, {} make a majority",
+            "survivors   {surviving_voters} of {} voters reported; a majority is {}",
             best.voters.len(),
             self.majority
         )?;
@@ -251,12 +251,12 @@ impl fmt::Display for RecoveryPlan {
         if self.is_majority() {
             writeln!(
                 f,
-                "not needed  they elect a leader by themselves: \
-                 start them with `saltern-master run`"
+                "not needed  the survivors are a majority and can elect a leader; start them with \
+                 `saltern-master run`"
             )?;
             return write!(
                 f,
-                "            an operator can later remove the masters that are lost for good"
+                "            then remove permanently lost masters with `saltern cluster remove`"
             );
         }
 
@@ -264,18 +264,18 @@ impl fmt::Display for RecoveryPlan {
         let name = &best.name;
         let last = best.last;
         let time = best.last_time;
-        writeln!(f, "choose      {name}: no other survivor named here holds a newer log")?;
+        writeln!(f, "choose      {name}: no other survivor that reported has a newer log")?;
         writeln!(
             f,
-            "kept        every entry up to {last} (of {time}): keys, jobs, \
-             returns and mine values as of then"
+            "kept        all log entries up to {last} (written at {time}): keys, jobs, returns \
+             and mine values as of then"
         )?;
 
         if last > best.committed {
             writeln!(
                 f,
-                "brought back  entries {} to {last} are on its disk and not known to be committed: \
-                 they are kept, because some may have been acknowledged",
+                "also kept   log entries {} to {last}, which are not known to be committed, \
+                 because clients may have been told that they succeeded",
                 best.committed + 1
             )?;
         }
@@ -287,51 +287,51 @@ impl fmt::Display for RecoveryPlan {
         best.files.write_missing(&others, f)?;
 
         for other in &self.survivors[1..] {
-            // "Entries behind N" means the entries after index N.
             let extra_entries =
-                if other.last > last { format!("entries behind {last}") } else { "nothing".into() };
+                if other.last > last { format!("entries after {last}") } else { "nothing".into() };
             writeln!(
                 f,
-                "given up    {} holds {extra_entries} that {name} lacks; \
-                 it joins again with an empty directory",
+                "discarded   {} has {extra_entries} that {name} lacks; it must join again with an \
+                 empty data directory",
                 other.name
             )?;
         }
 
         writeln!(
             f,
-            "not known   what {} acknowledged among themselves beyond entry {last}, after {time}, \
-             is lost; no survivor can say how much it is. \
-             If {name} was in contact with its leader until the others died, \
-             it is at most what was on its way at that moment; \
-             if it was cut off before, it is everything since",
+            "unknown     anything that {} committed after log entry {last} ({time}) is lost, and \
+             no survivor knows how much that is. If {name} was in contact with the leader until \
+             the others failed, at most the writes in progress are lost; if it was cut off \
+             earlier, all writes since then are lost",
             missing.join(" and ")
         )?;
 
         // End with the consequences, a warning and the command to run.
         writeln!(
             f,
-            "cancelled   jobs that are open in it: no minion may run what a lost master signed"
+            "cancelled   all unfinished jobs, so that no minion runs a job that a lost master \
+             signed"
         )?;
 
         writeln!(
             f,
-            "fenced      generation {}: minions that have seen it obey no master of an older one, \
-             and {} are refused if they come back",
+            "fenced      the cluster moves to generation {}: minions that have seen it reject \
+             masters of older generations, and the cluster refuses {} from then on",
             best.generation + 1,
             missing.join(" and ")
         )?;
 
         writeln!(
             f,
-            "before      make sure that {} are gone for good: \
-             if a majority of them runs on somewhere,",
+            "before      make sure that {} will never run again: if a majority of the old voters \
+             is still running,",
             missing.join(" and ")
         )?;
 
         writeln!(
             f,
-            "            minions that have not heard of the new generation still obey them"
+            "            minions that have not connected to the recovered cluster still accept \
+             its jobs"
         )?;
         write!(f, "next        on {name}: saltern-master recover apply --confirm {}", best.cluster)
     }

@@ -70,14 +70,14 @@ impl SurvivorRevisions {
             match holder {
                 Some((name, _)) => writeln!(
                     f,
-                    "bring       {revision} is on {name}: copy `repositories` from its data \
-                     directory, and apply with --repositories COPY"
+                    "copy        {revision} is on {name}; copy `repositories` from its data \
+                     directory, and pass --repositories COPY to `recover apply`"
                 )?,
                 None if *current => {
                     writeln!(
                         f,
-                        "lost        no survivor has {revision}: apply falls back to the newest \
-                         whole one"
+                        "lost        no survivor has {revision}; `recover apply` falls back to \
+                         the newest intact revision"
                     )?;
                 }
                 None => writeln!(f, "lost        no survivor has {revision}")?,

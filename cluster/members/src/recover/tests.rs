@@ -38,18 +38,18 @@ fn the_newest_log_is_chosen_and_what_is_missing_is_named() {
 
     let text = plan.to_string();
     for expected in [
-        "2 of 5 voters are here, 3 make a majority",
+        "2 of 5 voters reported; a majority is 3",
         "choose      m4",
-        "every entry up to 95",
-        "m1 holds entries behind 95 that m4 lacks",
-        "what m2 (2) and m3 (3) and m5 (5) acknowledged among themselves beyond entry 95",
+        "all log entries up to 95",
+        "m1 has entries after 95 that m4 lacks",
+        "anything that m2 (2) and m3 (3) and m5 (5) committed after log entry 95",
         "generation 4",
         "recover apply --confirm 01010101",
     ] {
         assert!(text.contains(expected), "{expected:?} is not in:\n{text}");
     }
 
-    assert!(!text.contains("brought back"), "everything is known to be committed:\n{text}");
+    assert!(!text.contains("also kept"), "everything is known to be committed:\n{text}");
 }
 
 #[test]

@@ -95,15 +95,18 @@ async fn slow_down_timing_if_needed(
                 tracing::warn!(
                     from = %settings.timing,
                     to = %slower,
-                    "switched to a slower profile because of high latency between the masters. If the cause was CPU load and \
-                     not distance, undo this with `saltern config set profile auto`"
+                    "switched to a slower timing profile because of high latency between the \
+                     masters; if the cause was CPU load and not distance, undo this with `saltern \
+                     config set profile auto`"
                 )
             }
             Err(refused) => {
-                tracing::debug!(%refused, "the profile was not changed yet; trying again")
+                tracing::debug!(%refused, "the switch to a slower timing profile was refused; retrying")
             }
         },
-        Err(error) => tracing::debug!(%error, "the profile was not changed yet; trying again"),
+        Err(error) => {
+            tracing::debug!(%error, "cannot switch to a slower timing profile yet; retrying")
+        }
     }
 }
 
@@ -160,9 +163,9 @@ async fn move_leader_to_preferred_region(
     else {
         return;
     };
-    tracing::info!(%successor, region = preferred, "handing leadership over to the region that is to lead");
+    tracing::info!(%successor, region = preferred, "transferring leadership to a master in the preferred region");
     if let Err(error) = consensus.group().transfer(successor).await {
-        tracing::warn!(%error, "leadership was not handed over; trying again later");
+        tracing::warn!(%error, "cannot transfer leadership to the preferred region; retrying later");
     }
 
     tokio::time::sleep(HAND_OVER_PAUSE).await;
@@ -239,9 +242,10 @@ pub async fn wait_for_restart_turn(consensus: &Consensus) -> Profile {
             RestartAction::Restart => return consensus.tables().settings().timing,
             RestartAction::HandOver(successor) => {
                 polls = 0;
-                tracing::info!(%successor, "handing leadership over before starting anew with another profile");
+                tracing::info!(%successor, "transferring leadership before restarting with a new timing profile");
                 if let Err(error) = consensus.group().transfer(successor).await {
-                    tracing::warn!(%error, "leadership was not handed over; trying again");
+                    tracing::warn!(%error, "cannot transfer leadership before restarting with a new timing \
+                                 profile; retrying");
                 }
                 tokio::time::sleep(HAND_OVER_PAUSE).await;
             }

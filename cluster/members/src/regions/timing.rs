@@ -26,8 +26,9 @@ pub struct SlowestLink {
 pub enum ProfileMismatch {
     /// A link is too slow for the requested profile, but a slower profile would fit.
     #[error(
-        "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most {} ms. Check the network and \
-         the CPU load of both masters; if they are this far apart, set the profile {fitting}",
+        "p99 latency between {one} and {other} is {}, and the profile {profile} supports at most \
+         {} ms; check the network and the CPU load of both masters, or set the profile {fitting} \
+         if they are this far apart",
         latency(*p99_us, 1), profile.round_trip_us_max() / 1_000
     )]
     ProfileTooFast {
@@ -45,8 +46,9 @@ pub enum ProfileMismatch {
     /// The requested profile is faster than the current one, and a link has too few measurements to
     /// show that it fits.
     #[error(
-        "whether the profile {profile} fits is not known: the link between {one} and {other} was \
-         not measured often enough. Both have to answer for half a minute; try again then"
+        "cannot check whether the profile {profile} is suitable: there are too few latency \
+         measurements between {one} and {other}; try again when both have been reachable for 30 \
+         seconds"
     )]
     Unmeasured {
         /// The requested profile.
@@ -58,8 +60,8 @@ pub enum ProfileMismatch {
     },
     /// A link is too slow for every profile.
     #[error(
-        "p99 latency between {one} and {other} is {}; at most {} ms is supported. Check the network and the CPU load of \
-         both masters",
+        "p99 latency between {one} and {other} is {}, but at most {} ms is supported; check the \
+         network and the CPU load of both masters",
         latency(*p99_us, 1), Profile::Geo.round_trip_us_max() / 1_000
     )]
     NoProfileFits {
@@ -216,8 +218,8 @@ mod tests {
         assert_eq!(
             refused,
             "p99 latency between m1 and m3 is 101.0 ms, and the profile lan supports at most 25 \
-             ms. Check the network and the CPU load of both masters; \
-             if they are this far apart, set the profile geo"
+             ms; check the network and the CPU load of both masters, \
+             or set the profile geo if they are this far apart"
         );
 
         assert_eq!(check_fits(Profile::Geo, &pairs, &members(&[1, 2, 3]), name), Ok(()));
@@ -236,8 +238,8 @@ mod tests {
             .to_string();
         assert!(
             refused.contains(
-                "m1 and m2 is 300.0 ms; at most 250 ms is supported. \
-                 Check the network and the CPU load"
+                "m1 and m2 is 300.0 ms, but at most 250 ms is supported; \
+                 check the network and the CPU load"
             ),
             "{refused}"
         );
@@ -268,7 +270,7 @@ mod tests {
         let refused = try_switch(&one_unmeasured, Profile::Lan, Profile::Geo)
             .expect_err("not measured")
             .to_string();
-        assert!(refused.contains("between m2 and m3 was not measured often enough"), "{refused}");
+        assert!(refused.contains("too few latency measurements between m2 and m3"), "{refused}");
         assert_eq!(try_switch(&one_unmeasured, Profile::Geo, Profile::Lan), Ok(()));
         assert_eq!(try_switch(&one_unmeasured, Profile::Lan, Profile::Lan), Ok(()));
     }

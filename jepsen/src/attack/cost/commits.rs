@@ -36,8 +36,15 @@ const MARKER: &str = "marker";
 const TRIES: usize = 300;
 
 /// The phrases by which a master's answer asks the client to retry.
-const RETRY_PHRASES: [&str; 5] =
-    ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
+const RETRY_PHRASES: [&str; 7] = [
+    "no quorum",
+    "outcome is unknown",
+    "ask another",
+    "try another",
+    "use another",
+    "voters that it needs",
+    "push again",
+];
 
 // The routes that take a commit. The last two make masters read the remote and the watched
 // directory.

@@ -378,7 +378,7 @@ mod tests {
             format!(
                 "sound    the quarantine  none\n\
                  {state}  {subject}  entry 7\n\n\
-                 /data is NOT sound: bring this master back"
+                 /data is NOT intact; to replace its data"
             )
         };
 

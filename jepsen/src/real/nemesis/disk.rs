@@ -97,7 +97,7 @@ impl Nemesis for FullDisk {
         // Second, it may log that it is waiting for free space.
         let process = testbed.cluster.fleet.masters[number].process.as_ref();
         let log = process.map(|process| process.read_log()).unwrap_or_default();
-        if log.lines().last().is_some_and(|line| line.contains("waits for room")) {
+        if log.lines().last().is_some_and(|line| line.contains("is waiting to start")) {
             return Ok(Some(format!("{name} waits for room")));
         }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The log message of a master that has installed a snapshot.
-const INSTALLED: &str = "installed a snapshot";
+const INSTALLED: &str = "installed a Raft snapshot";
 
 /// A nemesis that keeps a follower offline until it needs a snapshot to catch up.
 pub struct LaggingFollower {

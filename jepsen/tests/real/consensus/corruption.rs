@@ -113,10 +113,7 @@ impl Fixture {
             "saltern-master rejoin --config {}",
             self.test_cluster.cluster.fleet.masters[master].config().display()
         );
-        ensure!(
-            log.contains("It does not vote, serve or replicate") && log.contains(&command),
-            "{log}"
-        );
+        ensure!(log.contains("is quarantined and cannot start") && log.contains(&command), "{log}");
         ensure!(self.data(master).join("quarantine").is_file(), "the quarantine file is missing");
         Ok(log)
     }

@@ -83,9 +83,9 @@ impl Fixture {
 
         let member = &self.test_cluster.cluster.fleet.masters[master];
         for expected in [
-            &format!("the disk of {} is exhausted", member.name),
+            &format!("disk space on {} is exhausted", member.name),
             &member.data().display().to_string(),
-            "make room",
+            "free up space",
         ] {
             ensure!(printed.contains(expected), "it does not say {expected:?}: {printed}");
         }

@@ -116,7 +116,10 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
     test_cluster.cluster.wait(offline, "the newest setting", "/v1/config", caught_up).await?;
     let log = std::fs::read_to_string(test_cluster.cluster.fleet.masters[offline].dir.join("log"))?;
-    assert!(log.contains("installed a snapshot"), "the master must catch up by snapshot:\n{log}");
+    assert!(
+        log.contains("installed a Raft snapshot"),
+        "the master must catch up by snapshot:\n{log}"
+    );
 
     // The master that caught up can run jobs again.
     let view = jobs::run(

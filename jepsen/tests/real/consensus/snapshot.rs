@@ -181,11 +181,11 @@ async fn an_interrupted_snapshot_transfer_resumes_while_writes_continue() -> any
     // Heartbeats to an offline master go unanswered, so count only from here on.
     let unanswered = read_metric(&test_cluster, leader, "saltern_heartbeats_unanswered_total")?;
     wait_until("the transfer to resume", || {
-        Ok(log_of(&test_cluster, follower).contains("receiving a snapshot"))
+        Ok(log_of(&test_cluster, follower).contains("receiving a Raft snapshot"))
     })
     .await?;
     wait_until("the snapshot to be installed", || {
-        Ok(log_of(&test_cluster, follower).contains("installed a snapshot"))
+        Ok(log_of(&test_cluster, follower).contains("installed a Raft snapshot"))
     })
     .await?;
 
@@ -350,11 +350,7 @@ async fn a_master_with_diverged_state_exits_and_can_rejoin() -> anyhow::Result<(
     test_cluster.cluster.fleet.masters[victim].process = None;
     ensure!(exit.status.code() == Some(65), "the master exited with {:?}: {log}", exit.status);
 
-    for part in [
-        "differs from the one on which a majority agrees",
-        "is quarantined",
-        "saltern-master rejoin",
-    ] {
+    for part in ["differs from that of the majority", "is quarantined", "saltern-master rejoin"] {
         ensure!(log.contains(part), "{part:?} is not in the log: {log}");
     }
 

@@ -156,7 +156,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
         &test_cluster,
         0,
         "cluster status",
-        "written without the files of an environment",
+        "incomplete, because the files of an environment",
     )
     .await?;
 
@@ -210,7 +210,7 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
         &test_cluster,
         1,
         remove,
-        "may have the last copy of the current revision of files/base",
+        "may have the only copy of the current revision of files/base",
     )
     .await?;
     ensure!(files_metric(&test_cluster, 1, "revisions_missing").await? == 1);
@@ -228,8 +228,13 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
         Ok(())
     })
     .await?;
-    wait_for_cli_output(&test_cluster, 1, remove, "may have the last copy of 1 earlier revisions")
-        .await
+    wait_for_cli_output(
+        &test_cluster,
+        1,
+        remove,
+        "earlier revisions of files or pillar (1 in total)",
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

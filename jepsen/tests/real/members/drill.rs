@@ -270,7 +270,7 @@ fn check_leader_crash_report(test_cluster: &RealCluster, report: &Value) -> anyh
     assert!(report["forecast"]["write_gap_ms"].is_array(), "no predicted write gap: {report:#}");
 
     let log = std::fs::read_to_string(master.dir.join("log"))?;
-    assert!(log.contains("a drill has this master down for 2500 ms"), "{log}");
+    assert!(log.contains("simulating a crash; this master will start in 2.5 s"), "{log}");
     Ok(())
 }
 

@@ -355,7 +355,7 @@ async fn two_operators_at_once(fixture: &mut ElasticCluster) -> anyhow::Result<(
         (Err(first), Err(second)) => anyhow::bail!("neither won: {first}; {second}"),
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
-    ensure!(message.contains("ask again"), "{message}");
+    ensure!(message.contains("try again"), "{message}");
 
     let status =
         fixture.client().get::<ClusterStatus>("/v1/cluster/status", "consistent=true").await?.value;
@@ -396,7 +396,7 @@ async fn wiped_under_its_old_id(fixture: &mut ElasticCluster, number: usize) -> 
     let exit = fixture.wait_for_exit(number).await?;
     let log = exit.last_lines.join("\n");
     ensure!(
-        exit.status.code() == Some(65) && log.contains("and nothing else"),
+        exit.status.code() == Some(65) && log.contains("acknowledged to the cluster is gone"),
         "{:?}: {log}",
         exit.status
     );

@@ -173,7 +173,7 @@ fn logs_are_structured_json(test_cluster: &RealCluster, jid: &str) -> anyhow::Re
 
     let election = master
         .iter()
-        .find(|line| line["message"] == "this master leads")
+        .find(|line| line["message"] == "this master is now the leader")
         .context("no election was logged")?;
     ensure!(election["term"].as_u64() >= Some(1), "{election}");
     ensure!(
@@ -217,7 +217,7 @@ async fn systemd_is_notified(test_cluster: &mut RealCluster) -> anyhow::Result<(
     fleet.start_master(0)?;
     fleet.start_minion(0)?;
     let startup_messages = ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"];
-    expect_notifications(&sockets[0], &startup_messages, &["leads in term", "follows master"])
+    expect_notifications(&sockets[0], &startup_messages, &["leader in term", "following master"])
         .await
         .context("the master")?;
     expect_notifications(&sockets[1], &startup_messages, &["connected to master-"])

@@ -161,10 +161,10 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     for expected in [
         "1 of 3 voters",
-        "brought back",
-        &format!("every entry up to {last_index}"),
-        &format!("beyond entry {last_index}"),
-        "not known",
+        "also kept",
+        &format!("all log entries up to {last_index}"),
+        &format!("after log entry {last_index}"),
+        "no survivor knows",
         "generation 2",
     ] {
         ensure!(plan.contains(expected), "{expected:?} is not in:\n{plan}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The message that a master logs just before it restarts with another timing profile (a set of
 /// Raft timeouts).
-const RESTARTING: &str = "the cluster has another profile";
+const RESTARTING: &str = "the cluster's timing profile has changed";
 
 /// Returns the process of the running master with index `number`.
 fn master(test_cluster: &mut RealCluster, number: usize) -> anyhow::Result<&mut Process> {

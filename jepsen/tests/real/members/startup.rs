@@ -147,7 +147,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
         ("--zone", "cellar", "`zone: master-3`"),
     ] {
         let parts =
-            ["the cluster knows this master with", key, value, "saltern-master rejoin", "--force"];
+            ["that it joined the cluster with", key, value, "saltern-master rejoin", "--force"];
         assert_refused(&run_master(&["run", flag, value], &config), 78, &parts);
     }
 
@@ -190,7 +190,7 @@ async fn the_directory_of_another_master_is_refused_and_a_lone_master_is_not_sen
         assert_refused(
             &refused,
             78,
-            &["belongs to the master master-1", "configured as m2", "`data_dir`"],
+            &["belongs to master master-1", "configured as m2", "`data_dir`"],
         );
     }
 

@@ -132,7 +132,7 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
 
     for command in [Command::Secret(share), Command::Master(force_new_cluster)] {
         let refused = forward(&hostile, command).await?.err().context("it was carried out")?;
-        ensure!(refused.to_string().contains("from no other master"), "{refused}");
+        ensure!(refused.to_string().contains("from other masters"), "{refused}");
     }
 
     // An ordinary command is applied, but audited under the real sender's id.

@@ -391,7 +391,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
     shell.check_output(
         &format!("{saltern} audit --action secret.keep -o json"),
         0,
-        &["the log has not committed to this state secret"],
+        &["key that the cluster has not agreed on"],
     )?;
     let length = shell.retry(&format!("{saltern} run minion-1 pillar.get length unmask=True"))?;
 

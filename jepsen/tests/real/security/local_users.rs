@@ -141,7 +141,7 @@ async fn root_works_in_a_data_directory_with_the_permissions_of_its_owner() -> a
     // `--inputs-on-stdin` is meant for the program's own second run as the owner, so root must not
     // use it directly.
     let by_hand = describe_output(&as_root(&test_cluster, &home, &["--inputs-on-stdin", "check"])?);
-    ensure!(by_hand.contains("cannot go on as the owner of"), "{by_hand}");
+    ensure!(by_hand.contains("cannot switch to the user that owns"), "{by_hand}");
     Ok(())
 }
 
@@ -195,7 +195,7 @@ async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
     )?;
     let output = describe_output(&refused);
     ensure!(
-        refused.status.code() == Some(64) && output.contains("sees a token on the command line"),
+        refused.status.code() == Some(64) && output.contains("must not be passed as an argument"),
         "{output}"
     );
     ensure!(!output.contains(&token) && !data.exists(), "{output}");

@@ -155,7 +155,8 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
         &[&apply[..], &["--passphrase-file", &passphrase_file]].concat(),
     )?;
     ensure!(
-        refused.status.code() == Some(77) && describe_output(&refused).contains("nothing changed"),
+        refused.status.code() == Some(77)
+            && describe_output(&refused).contains("nothing was changed"),
         "{}",
         describe_output(&refused)
     );

@@ -82,7 +82,11 @@ pub async fn finish_signature(
     finish: &FinishSignatureRequest,
 ) -> Result<PartialSignature, CaError> {
     let Some(nonces) = consensus.signer().take_nonces(requester, finish.number) else {
-        return Err(CaError::Rejected("no such signature was begun here".into()));
+        return Err(CaError::Rejected(
+            "refused to finish a CA signature that this master has not \
+                                 started, or has forgotten after a restart; try again"
+                .into(),
+        ));
     };
 
     consensus.confirm(CONFIRM_TIMEOUT).await?;
@@ -199,7 +203,8 @@ impl Coordinator<'_> {
         let signed =
             SigningRound { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
-            tracing::warn!(%error, "asking other signers");
+            tracing::warn!(%error, "a master returned an invalid part of a CA signature; retrying \
+                                 with other masters");
             *self.failures.entry(*signer).or_default() += 1;
         }
 
@@ -224,7 +229,10 @@ impl Coordinator<'_> {
                 Ok(response) if response.commitment.is_well_formed() => {
                     _ = signers.insert(holder, response)
                 }
-                Ok(_) => errors.push(format!("master {holder}: its commitment is malformed")),
+                Ok(_) => errors.push(format!(
+                    "master {holder}: it sent a malformed response to the signing \
+                                 request"
+                )),
                 Err(cause) => errors.push(format!("master {holder}: {cause}")),
             }
 
@@ -236,7 +244,10 @@ impl Coordinator<'_> {
         let responded = signers.len();
         let total = holders.shares.len();
         let reasons = errors.join("; ");
-        Err(format!("{responded} of {total} holders answer and {threshold} are needed ({reasons})"))
+        Err(format!(
+            "only {responded} of {total} masters with a share of the key responded, need \
+                     {threshold} ({reasons})"
+        ))
     }
 
     /// Starts the first round of a threshold signature on `holder`, and returns its nonce
@@ -290,7 +301,7 @@ impl SigningRounds for Consensus {
 pub(super) fn describe_bad_response(response: Result<Response, crate::mesh::MeshError>) -> String {
     match response {
         Ok(Response::Failed(cause)) => cause,
-        Ok(_) => "it answered with something else; do all masters run one version?".into(),
+        Ok(_) => "unexpected response; check that all masters run the same version".into(),
         Err(error) => error.to_string(),
     }
 }

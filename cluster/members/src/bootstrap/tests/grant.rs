@@ -316,7 +316,9 @@ async fn a_machine_with_a_token_becomes_a_master_and_the_token_is_used_up() {
     join_as("m3", home.path(), &token).await.expect("the second use");
     let error = join_as("m4", home.path(), &token).await.expect_err("no use is left");
     assert!(
-        error.to_string().contains("saltern cluster join-token") && error.exit_code() == 77,
+        error.to_string().contains("refused the join request")
+            && error.to_string().contains("saltern cluster join-token")
+            && error.exit_code() == 77,
         "{error}"
     );
     assert!(!home.path().join("m4").exists());
@@ -446,15 +448,15 @@ async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
 
     // Invalid names, regions and addresses are rejected.
     for (invalid_joiner, expected_message) in [
-        (Joiner { name: "No Name".into(), ..joiner.clone() }, "is not a name"),
-        (Joiner { region: String::new(), ..joiner.clone() }, "is not a name"),
+        (Joiner { name: "No Name".into(), ..joiner.clone() }, "invalid name"),
+        (Joiner { region: String::new(), ..joiner.clone() }, "invalid name"),
         (
             Joiner {
                 endpoints: Config { advertise: "0.0.0.0".into(), ..config(home.path()) }
                     .endpoints(),
                 ..joiner.clone()
             },
-            "no peer can reach",
+            "other machines cannot connect to",
         ),
         (
             Joiner {
@@ -465,7 +467,7 @@ async fn a_repeated_join_gets_the_same_id_and_invalid_requests_are_rejected() {
                 .endpoints(),
                 ..joiner.clone()
             },
-            "ends in .saltern, which masters call each other by",
+            "names that end in .saltern are reserved",
         ),
     ] {
         let error = request_join(&invalid_joiner, &own_identity, &token.secret, 13)

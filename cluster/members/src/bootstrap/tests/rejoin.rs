@@ -215,7 +215,7 @@ async fn a_master_that_is_alone_is_told_to_restore_a_backup() {
     let alone = rejoin(&config, true, &SystemDisk, &SystemEntropy, &SystemClock::new())
         .await
         .expect_err("alone");
-    assert!(alone.exit_code() == 69 && alone.to_string().contains("Restore a backup"), "{alone}");
+    assert!(alone.exit_code() == 69 && alone.to_string().contains("restore a backup"), "{alone}");
     assert_eq!(first_master.master_list().masters.len(), 1);
 }
 

@@ -164,7 +164,7 @@ impl LinkSender for MeshLinkSender {
 
         let closed = |peer: &str| TransportError::Closed {
             peer: peer.into(),
-            cause: "the link broke".into(),
+            cause: "the connection, which a drill was slowing down, has closed".into(),
         };
 
         match &mut self.forwarding {

@@ -127,7 +127,7 @@ pub fn plan_replacement(
     }
 
     let message = format!(
-        "{} has been out of reach for {} s: {} votes in its place (both in region {})",
+        "{} has been unreachable for {} s, so {} replaces it as a voter (both are in region {})",
         absent.name, settings.auto_replace_seconds, successor.name, absent.region
     );
     Some((next, message))

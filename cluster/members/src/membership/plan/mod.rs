@@ -1,7 +1,7 @@
 //! Works out the effects of a membership change before anything is changed. The module is pure. The
 //! same plan is shown to the operator and decides whether the master refuses the change.
 
-use super::LAG_MAX;
+use super::{LAG_MAX, minion_count};
 use saltern_wire::MasterId;
 use saltern_wire::api::member::{MemberChange, MemberPlan};
 use saltern_wire::master::{MasterList, MasterRecord, MasterState, Role, VOTERS_MAX, majority};
@@ -38,7 +38,7 @@ pub struct MembershipPlan {
 
 /// The error for a name or id that matches no master in the master list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("there is no master {wanted:?}; there are {known}")]
+#[error("master {wanted:?} not found; the masters are {known}")]
 pub struct NoSuchMaster {
     wanted: String,
     known: String,
@@ -127,7 +127,8 @@ impl ClusterSituation<'_> {
             master_list: (self.master_list.generation, self.master_list.version),
             steps: Vec::new(),
             warnings: vec![format!(
-                "the cluster has no master {name_or_id:?} (any more); there are {known}"
+                "master {name_or_id:?} not found, so there is nothing to remove; the masters are \
+                 {known}"
             )],
             refused: None,
             voters: (names.clone(), names),
@@ -188,8 +189,8 @@ impl<'a> PlanBuilder<'a> {
         let other_voters = desired_voters.filter(|master| master.id != subject.id).count();
         if other_voters >= VOTERS_MAX {
             let reason = format!(
-                "{other_voters} masters vote or will vote, and {VOTERS_MAX} is the limit: \
-                 more would make every write wait for more disks. Demote one first"
+                "the cluster already has {other_voters} current or planned voters, and the limit \
+                 is {VOTERS_MAX}; demote one first with `saltern cluster demote`"
             );
             self.refuse(reason);
             return;
@@ -198,9 +199,9 @@ impl<'a> PlanBuilder<'a> {
         if !self.situation.reachable.contains(&subject.id) {
             let before = self.tolerance_before();
             let reason = format!(
-                "{name} does not answer, and a voter that does not answer makes the majority \
-                 larger without helping to reach it ({} voters, {before} of them may die now). \
-                 Start it, then ask again",
+                "{name} is unreachable, and an unreachable voter raises the number needed for a \
+                 quorum without helping to reach it (voters now: {}, of which {before} can fail); \
+                 start it, then try again",
                 self.voters_after.len()
             );
             self.refuse(reason);
@@ -211,21 +212,25 @@ impl<'a> PlanBuilder<'a> {
         self.voters_after.insert(subject.id);
         match self.situation.lag.get(&subject.id) {
             Some(lag) if *lag <= LAG_MAX => {}
-            Some(lag) => self.steps.push(format!("{name} catches up: it lacks {lag} entries")),
-            None => self.steps.push(format!("{name} catches up; its progress is not known yet")),
+            Some(lag) => self.steps.push(format!(
+                "{name} catches up with the leader (it is {lag} log entries behind)"
+            )),
+            None => self
+                .steps
+                .push(format!("{name} catches up with the leader (its progress is not known yet)")),
         }
 
         if self.situation.missing_files.contains(&subject.id) {
-            self.steps.push(format!("{name} fetches the revisions of files that it lacks"));
+            self.steps.push(format!("{name} fetches the file revisions that it is missing"));
         }
 
-        self.steps.push(format!("{name} votes"));
+        self.steps.push(format!("{name} becomes a voter"));
         if self.voters_after.len().is_multiple_of(2) {
             let even = self.voters_after.len();
             let odd = self.voters_after.len() - 1;
             self.warnings.push(format!(
-                "{even} voters bear the loss of no more masters than {odd}; \
-                 an odd number is better"
+                "{even} voters tolerate no more failures than {odd}; an odd number of voters is \
+                 better"
             ));
         }
 
@@ -252,8 +257,8 @@ impl<'a> PlanBuilder<'a> {
 
         self.add_hand_over_step();
         self.steps.push(format!(
-            "{name} votes no more; it stays as a learner that publishes, \
-             takes sessions and serves reads"
+            "{name} stops voting and becomes a learner, which still publishes jobs, accepts \
+             minions and serves reads"
         ));
         if subject.role != Role::Learner {
             self.update_record(|record| record.role = Role::Learner);
@@ -269,8 +274,8 @@ impl<'a> PlanBuilder<'a> {
 
         if self.situation.master_list.masters.len() == 1 {
             self.refuse(format!(
-                "{name} is the only master: without it there is no cluster. \
-                 Let another one join first"
+                "{name} is the only master, so removing it would destroy the cluster; join \
+                 another master first"
             ));
             return;
         }
@@ -281,34 +286,39 @@ impl<'a> PlanBuilder<'a> {
 
         // The removal is allowed. Describe its steps for the operator.
         self.add_hand_over_step();
-        self.steps.push(format!(
-            "the master list that minions obey no longer names {name}: it is no longer trusted"
-        ));
+        self.steps
+            .push(format!("{name} is removed from the master list, so minions no longer trust it"));
         if self.situation.voters.contains(&subject.id) {
-            self.steps.push(format!("{name} leaves the voters"));
+            self.steps.push(format!("{name} stops being a voter"));
         }
 
         if self.situation.reachable.contains(&subject.id) {
             let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
-            self.steps
-                .push(format!("{name} ends by itself; its {minions} minions go to other masters"));
+            self.steps.push(format!(
+                "{name} shuts down automatically, disconnecting {}; minions \
+                               reconnect to other masters",
+                minion_count(minions)
+            ));
 
             if minions > 0 && subject.state != MasterState::Draining {
                 self.warnings.push(format!(
-                    "{minions} minions are attached to {name}: drain it first to move them one by \
-                     one"
+                    "{name} still has {}; run `saltern cluster drain {name}` first to move \
+                     minions gradually",
+                    minion_count(minions)
                 ));
             }
         } else {
             self.steps.push(format!(
-                "{name} does not answer; when it comes back it is refused, and ends"
+                "{name} is unreachable; if it comes back, the cluster refuses it and it shuts \
+                 down"
             ));
         }
 
         // The removed master knows the state secret, the key that encrypts secrets in the
         // replicated state and from which join tokens are derived.
         self.steps.push(
-            "the remaining masters get a new state secret; join tokens that were not used yet end"
+            "the remaining masters get a new cluster encryption key, and unused join tokens \
+             become invalid"
                 .into(),
         );
 
@@ -326,7 +336,8 @@ impl<'a> PlanBuilder<'a> {
             MasterState::Draining => return,
             MasterState::Joining => {
                 self.refuse(format!(
-                    "{name} is still joining: it has no minions to give away. Wait, or remove it"
+                    "{name} is still joining, so it has no minions to move; wait until it has \
+                     joined, or remove it"
                 ));
                 return;
             }
@@ -341,8 +352,8 @@ impl<'a> PlanBuilder<'a> {
 
         if !self.situation.master_list.masters.iter().any(|record| can_take_minions(&record)) {
             let reason = format!(
-                "no other master is active and answers: the minions of {name} would have nowhere \
-                 to go. Start another one, or undrain one"
+                "no other master is active and reachable, so the minions of {name} would have \
+                 nowhere to go; start or undrain another master first"
             );
             self.refuse(reason);
             return;
@@ -353,11 +364,13 @@ impl<'a> PlanBuilder<'a> {
         self.add_hand_over_step();
         let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
         self.steps.push(format!(
-            "{name} asks its {minions} minions to move, one after the other; \
-             new ones prefer other masters"
+            "{name} gradually moves its {} to other masters; new minions prefer other masters",
+            minion_count(minions)
         ));
-        self.steps
-            .push(format!("{name} stays a member: it can be stopped, or taken back with undrain"));
+        self.steps.push(format!(
+            "{name} remains a member; you can then stop it, or return it to service \
+                           with `saltern cluster undrain {name}`"
+        ));
         self.update_record(|record| record.state = MasterState::Draining);
     }
 
@@ -367,7 +380,7 @@ impl<'a> PlanBuilder<'a> {
         match self.subject.state {
             MasterState::Active | MasterState::Joining => {}
             MasterState::Draining => {
-                self.steps.push(format!("{name} takes minions again"));
+                self.steps.push(format!("{name} accepts minions again"));
                 self.update_record(|record| record.state = MasterState::Active);
             }
         }
@@ -386,8 +399,8 @@ impl<'a> PlanBuilder<'a> {
 
         if total == 0 {
             self.refuse(format!(
-                "{name} is the only voter: without it nothing commits. \
-                 Promote another master first, or let one join"
+                "{name} is the only voter, and the cluster cannot accept writes without one; \
+                 promote or join another master first"
             ));
             return false;
         }
@@ -398,8 +411,9 @@ impl<'a> PlanBuilder<'a> {
             let remedy =
                 if self.change == MemberChange::Remove { "remove" } else { "remove or demote" };
             self.refuse(format!(
-                "with {name} {action}, {reachable_count} of {total} voters answer and {needed} are needed: \
-                 writes would stop. Bring {dead_names} back first, or {remedy} {dead_names} instead"
+                "with {name} {action}, only {reachable_count} of {total} voters would be \
+                 reachable and a quorum needs {needed}, so writes would stop; bring {dead_names} \
+                 back online first, or {remedy} {dead_names} instead"
             ));
             return false;
         }
@@ -414,8 +428,9 @@ impl<'a> PlanBuilder<'a> {
             if self.situation.missing_files.contains(&self.subject.id) { 1 } else { needed };
         if reachable_count - lagging.len() < up_to_date_needed {
             self.refuse(format!(
-                "with {name} {action}, {} of {total} voters have every revision of files and {needed} \
-                 are needed. Wait until `saltern cluster status` shows that {} caught up",
+                "with {name} {action}, only {} of {total} voters would have every file revision, \
+                 and a majority is {needed}; wait until `saltern cluster status` shows that {} \
+                 caught up",
                 reachable_count - lagging.len(),
                 lagging.join(", ")
             ));
@@ -427,7 +442,8 @@ impl<'a> PlanBuilder<'a> {
             let before = self.tolerance_before();
             let after = self.tolerance_after();
             self.warnings.push(format!(
-                "the cluster bears the loss of {after} more voters instead of {before}"
+                "the number of voters that can fail without losing the quorum drops from {before} \
+                 to {after}"
             ));
         }
 
@@ -437,8 +453,10 @@ impl<'a> PlanBuilder<'a> {
     /// Adds a step for the leadership transfer if the affected master is the leader.
     fn add_hand_over_step(&mut self) {
         if self.situation.leader == Some(self.subject.id) {
-            self.steps
-                .push(format!("{} leads now: it hands leadership over first", self.subject.name));
+            self.steps.push(format!(
+                "{} is the leader, so it transfers leadership first",
+                self.subject.name
+            ));
         }
     }
 

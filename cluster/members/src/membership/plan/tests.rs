@@ -48,8 +48,8 @@ fn a_change_that_would_lose_the_quorum_is_refused_with_numbers_and_a_remedy() {
         let plan = planned(&one_dead, change, "m2");
         let reason = refusal_reason(&plan);
         assert!(
-            reason.contains("1 of 2 voters answer and 2 are needed")
-                && reason.contains("Bring m3 back"),
+            reason.contains("1 of 2 voters would be reachable and a quorum needs 2")
+                && reason.contains("bring m3 back"),
             "{reason}"
         );
     }
@@ -104,7 +104,7 @@ fn promotion_and_demotion_report_the_fault_tolerance() {
     let demotion = planned(&all, MemberChange::Demote, "m1");
     assert_eq!(demotion.view.tolerance, (1, 1));
     assert!(
-        demotion.view.steps[0].contains("hands leadership over first"),
+        demotion.view.steps[0].contains("transfers leadership first"),
         "{:?}",
         demotion.view.steps
     );
@@ -114,7 +114,7 @@ fn promotion_and_demotion_report_the_fault_tolerance() {
 fn promoting_an_unreachable_master_or_a_sixth_voter_is_refused() {
     let desired = master_list(&[1, 2], &[3]);
     let plan = planned(&situation(&desired, &[1, 2], &[1, 2]), MemberChange::Promote, "3");
-    assert!(refusal_reason(&plan).contains("m3 does not answer"), "{plan:?}");
+    assert!(refusal_reason(&plan).contains("m3 is unreachable"), "{plan:?}");
 
     let full = master_list(&[1, 2, 3, 4, 5], &[6]);
     let plan = planned(
@@ -122,7 +122,7 @@ fn promoting_an_unreachable_master_or_a_sixth_voter_is_refused() {
         MemberChange::Promote,
         "m6",
     );
-    assert!(refusal_reason(&plan).contains("5 is the limit"), "{plan:?}");
+    assert!(refusal_reason(&plan).contains("the limit is 5"), "{plan:?}");
 }
 
 #[test]

@@ -68,7 +68,8 @@ pub fn require_reachable_majority(
     }
 
     Err(format!(
-        "of {} voters that would remain {reachable_count} answer and {needed} are needed",
+        "only {reachable_count} of the resulting voters would be reachable (total: {}), and a \
+         quorum needs {needed}",
         voters.len()
     ))
 }
@@ -164,16 +165,21 @@ impl MembershipView<'_> {
             // was removed.
             let fallback =
                 self.group.voters.iter().find(|id| **id != removed && self.reachable.contains(id));
-            let successor =
-                best_successor(self).or(fallback.copied()).ok_or("no other voter answers")?;
-            return Ok(Some(ReconcileStep::HandOver { successor, why: "it left the master list" }));
+            let successor = best_successor(self).or(fallback.copied()).ok_or(
+                "the leader was removed from the master list, but no other voter \
+                                 is reachable to take over",
+            )?;
+            return Ok(Some(ReconcileStep::HandOver {
+                successor,
+                why: "it was removed from the master list",
+            }));
         }
 
         if self.group.voters.contains(&removed) {
             let mut after = self.group.voters.clone();
             after.remove(&removed);
             require_reachable_majority(&after, self.reachable).map_err(|reason| {
-                format!("master {removed} cannot leave the group yet: {reason}")
+                format!("cannot remove master {removed} from Raft yet: {reason}")
             })?;
         }
 
@@ -185,7 +191,7 @@ impl MembershipView<'_> {
     fn hand_over_step(&self) -> Option<ReconcileStep> {
         let own = self.master_list.master(self.own)?;
         let why = match (own.role, own.state) {
-            (Role::Learner, _) => "it is to vote no more",
+            (Role::Learner, _) => "it is being demoted to a learner",
             (Role::Voter, MasterState::Draining) => "it is draining",
             (Role::Voter, MasterState::Joining | MasterState::Active) => return None,
         };
@@ -217,9 +223,11 @@ impl MembershipView<'_> {
         let name = |id: MasterId| self.name(id);
         let why = match (demoted, promoted) {
             (None, None) => return Ok(None),
-            (None, Some(new)) => format!("{} has caught up and votes from now on", name(new)),
-            (Some(old), None) => format!("{} votes no more and stays as a learner", name(old)),
-            (Some(old), Some(new)) => format!("{} votes in the place of {}", name(new), name(old)),
+            (None, Some(new)) => format!("{} has caught up and becomes a voter", name(new)),
+            (Some(old), None) => format!("{} is demoted to a learner", name(old)),
+            (Some(old), Some(new)) => {
+                format!("{} becomes a voter in place of {}", name(new), name(old))
+            }
         };
 
         if let Some(old) = demoted {
@@ -227,7 +235,7 @@ impl MembershipView<'_> {
         }
         voters.extend(promoted);
         require_reachable_majority(&voters, self.reachable)
-            .map_err(|reason| format!("the voters cannot be changed yet ({why}): {reason}"))?;
+            .map_err(|reason| format!("cannot change the voters yet ({why}): {reason}"))?;
         Ok(Some(ReconcileStep::SetVoters { voters, why }))
     }
 

@@ -124,7 +124,10 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
     desired.masters.pop();
     let three = group(&[1, 2, 3], &[]);
     let reason = decide(&desired, &three, &[1, 3]).expect_err("m2 is dead");
-    assert!(reason.contains("1 answer and 2 are needed"), "{reason}");
+    assert!(
+        reason.contains("only 1 of the resulting voters") && reason.contains("needs 2"),
+        "{reason}"
+    );
     assert_eq!(
         decide(&desired, &three, &[1, 2]),
         Ok(Some(ReconcileStep::Remove(MasterId(3)))),
@@ -132,7 +135,7 @@ fn a_needed_voter_stays_and_a_dead_one_may_go() {
     );
 
     let reason = decide(&master_list(&[1, 2], &[3]), &three, &[1, 3]).expect_err("m2 is dead");
-    assert!(reason.contains("cannot be changed yet"), "{reason}");
+    assert!(reason.contains("cannot change the voters yet"), "{reason}");
 }
 
 #[test]
@@ -162,7 +165,10 @@ fn a_step_reports_its_resulting_voters_so_that_they_can_be_probed_first() {
     // One of the two remaining voters has died since the last probe.
     let refused =
         require_reachable_majority(&two, &ids(&[1])).expect_err("one of two is no majority");
-    assert_eq!(refused, "of 2 voters that would remain 1 answer and 2 are needed");
+    assert_eq!(
+        refused,
+        "only 1 of the resulting voters would be reachable (total: 2), and a quorum needs 2"
+    );
     assert_eq!(require_reachable_majority(&three, &two), Ok(()));
     assert!(require_reachable_majority(&ids(&[]), &three).is_err(), "no voters, no quorum");
 }

@@ -67,17 +67,20 @@ pub enum Loss {
 pub enum LossError {
     /// The list of losses is empty.
     #[error(
-        "say what would be lost: region:NAME, zone:NAME or a master's name; several with commas"
+        "no masters to lose were specified; use region:NAME, zone:NAME or a master's name, \
+         separated by commas"
     )]
     Empty,
     /// This item is not `region:NAME`, `zone:NAME` or a master's name.
-    #[error("{0:?} is no loss: write region:NAME, zone:NAME or a master's name")]
+    #[error(
+        "invalid choice of masters to lose {0:?}; use region:NAME, zone:NAME or a master's \
+             name"
+    )]
     Malformed(String),
     /// No master matches the named region, zone or master.
-    #[error("no master is in {kind} {name:?}; there are {known}")]
+    #[error("no master has the {kind} {name:?}; choose from {known}")]
     NoMatch {
-        /// The kind of name, worded to fit the message: `region`, `zone`, or
-        /// `the cluster under the name` for a master.
+        /// The kind of name, worded to fit the message: `region`, `zone`, or `name` for a master.
         kind: &'static str,
         /// The name that matched no master.
         name: String,
@@ -123,7 +126,7 @@ impl Loss {
         let (kind, name, label): (_, _, fn(&ForecastMember) -> &String) = match self {
             Self::Region(name) => ("region", name, |member| &member.region),
             Self::Zone(name) => ("zone", name, |member| &member.zone),
-            Self::Master(name) => ("the cluster under the name", name, |member| &member.name),
+            Self::Master(name) => ("name", name, |member| &member.name),
         };
         let known: BTreeSet<&str> = members.iter().map(|member| label(member).as_str()).collect();
         let known = known.into_iter().collect::<Vec<_>>().join(", ");
@@ -206,13 +209,17 @@ pub fn note_on_files(
         members.iter().filter(remains).partition(|member| lags(member.id));
     let names: Vec<&str> = lagging.iter().map(|member| member.name.as_str()).collect();
     let consequence = match up_to_date.len() {
-        0 => "No voter that is left would have every revision".to_owned(),
+        0 => "No remaining voter would have every revision".to_owned(),
         up_to_date => {
-            format!("Only {up_to_date} of the voters that are left would have every revision")
+            format!("Only {up_to_date} of the remaining voters would have every revision")
         }
     };
     (!names.is_empty()).then(|| {
-        format!("Lagging in files: {}. {consequence}, and pushes may be refused.", names.join(", "))
+        format!(
+            "Masters that are missing file revisions: {}. {consequence}, and pushes may be \
+                 refused.",
+            names.join(", ")
+        )
     })
 }
 
@@ -231,20 +238,20 @@ fn notes(
     let mut notes = Vec::new();
     if before.quorum && !after.quorum {
         notes.push(
-            "Nothing could be written until enough of the lost masters are back; \
-             if they never are, `saltern-master recover` brings back what a survivor holds."
+            "The cluster would accept no writes until enough of the lost masters return. If they \
+             never do, `saltern-master recover` rebuilds the cluster from a surviving master."
                 .to_owned(),
         );
     }
 
     if after.quorum && leader_lost && after.candidates.len() > 1 {
-        let election_note =
-            "Who is elected first cannot be known: the one whose timer runs out first.";
+        let election_note = "The next leader cannot be predicted: it is the voter whose election timer expires \
+             first.";
         let has_preferred_leader = after.leader.is_some();
         notes.push(match has_preferred_leader {
             true => format!(
-                "{election_note} The region {preferred_region} takes over once it was healthy for the set \
-                 time."
+                "{election_note} Leadership then moves to the region {preferred_region}, once a \
+                 master there has been healthy for preferred_region_seconds."
             ),
             false => election_note.to_owned(),
         });
@@ -252,7 +259,9 @@ fn notes(
 
     if after.candidates.iter().any(|candidate| candidate.commit_us.is_none()) {
         notes.push(
-            "Some links were not measured often enough yet: ask again in half a minute.".to_owned(),
+            "There are too few latency measurements between some masters; try again in 30 \
+             seconds."
+                .to_owned(),
         );
     }
 

@@ -174,18 +174,15 @@ fn unmeasured_links_give_no_commit_latency() {
     let forecast =
         forecast(&cluster, &[Loss::Region("eu".into())]).expect("the loss matches a master");
     assert!(forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_none()));
-    assert!(forecast.notes.iter().any(|note| note.contains("ask again")), "{:?}", forecast.notes);
+    assert!(forecast.notes.iter().any(|note| note.contains("try again")), "{:?}", forecast.notes);
 }
 
 #[test]
 fn a_loss_that_matches_no_master_is_refused_with_the_known_names() {
     let refused = |lose| forecast_for(THREE, "eu1", "", lose).expect_err("no match").to_string();
-    assert_eq!(refused("region:mars"), "no master is in region \"mars\"; there are ap, eu, us");
-    assert_eq!(
-        refused("m9"),
-        "no master is in the cluster under the name \"m9\"; there are ap1, eu1, us1"
-    );
-    assert!(refused("planet:x").contains("write region:NAME"));
-    assert!(refused("region:").contains("write region:NAME"));
-    assert!(refused(" , ").contains("say what would be lost"));
+    assert_eq!(refused("region:mars"), "no master has the region \"mars\"; choose from ap, eu, us");
+    assert_eq!(refused("m9"), "no master has the name \"m9\"; choose from ap1, eu1, us1");
+    assert!(refused("planet:x").contains("invalid choice of masters to lose"));
+    assert!(refused("region:").contains("use region:NAME"));
+    assert!(refused(" , ").contains("no masters to lose were specified"));
 }

@@ -86,7 +86,7 @@ async fn recovery_keeps_surviving_revisions_and_a_restore_brings_back_all() -> a
     };
 
     // A wrong path is refused with a hint.
-    ensure!(apply("mistyped")?.contains("name the directory that holds files.git"));
+    ensure!(apply("mistyped")?.contains("contains neither files.git"));
     let applied = apply(&repositories_dir(&test_cluster, 1).to_string_lossy())?;
     let falls_back =
         format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());

@@ -62,14 +62,14 @@ async fn a_lagging_master_is_reported_and_not_counted(
         test_cluster,
         0,
         "cluster forecast --lose master-2",
-        "Lagging in files: master-3",
+        "missing file revisions: master-3",
     )
     .await?;
     wait_for_cli_output(
         test_cluster,
         0,
         "cluster remove master-2 --yes",
-        "1 of 2 voters have every revision of files",
+        "1 of 2 voters would have every file revision",
     )
     .await?;
     wait_for_cli_output(test_cluster, 2, "files show copy", "does not have the revision").await?;

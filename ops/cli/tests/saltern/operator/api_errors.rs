@@ -192,7 +192,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "PUT /v1/config/timing",
             &[],
             "\"lan\"".into(),
-            (INVALID, "invalid", "the timing follows the setting profile: set that"),
+            (INVALID, "invalid", "`timing` cannot be set directly; run"),
         ),
         (
             "PUT /v1/config/preferred_region",
@@ -222,7 +222,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/cluster/join-token",
             &[],
             r#"{"ttl_ms": 0, "uses": 1}"#.into(),
-            (INVALID, "invalid", "a token cannot live for 0 ms: use 1 to"),
+            (INVALID, "invalid", "invalid lifetime for a join token: 0 ms; use"),
         ),
         (
             "POST /v1/drills/x",
@@ -348,7 +348,7 @@ fn check_port_conflicts(env: &OperatorCluster) -> anyhow::Result<()> {
         std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
     for (api_port, hint) in [
         (fleet.ports().api, "; change api_port or interface"),
-        (free_port, "; is another master running, or the port used by another program?"),
+        (free_port, "; check whether another master or program is using the port"),
     ] {
         // Bootstrap a data directory for the new master.
         let root_key = data_dir(api_port).with_extension("root");
