@@ -162,7 +162,8 @@ impl Drop for Export {
         if let Err(error) = remove_checkpoint(self.engine.as_ref(), &self.dir) {
             tracing::warn!(
                 %error,
-                "cannot remove a backup's checkpoint; the next backup removes it"
+                "cannot remove the temporary files of a backup; the next backup removes them, so \
+                 no action is needed"
             );
         }
     }
@@ -206,8 +207,8 @@ impl Import {
     pub fn begin(engine: Arc<dyn Engine>, dir: &Path) -> Result<Self, StoreError> {
         engine.make_dir(dir)?;
         if let Some(name) = engine.list(dir)?.first() {
-            let cause = format!("{name} is there already");
-            return Err(StoreError::Engine { doing: "restoring a state", path: dir.into(), cause });
+            let cause = format!("the directory must be empty, but contains {name}");
+            return Err(StoreError::Engine { doing: "restoring the cluster state", path: dir.into(), cause });
         }
         let kv = engine.open_state(&dir.join(dir_name(FIRST_INSTANCE)))?;
         Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), batch_bytes: 0 })
@@ -253,8 +254,8 @@ pub fn check_row(table: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError
 fn table_by_name(table: &str) -> Result<Table, StoreError> {
     let unknown = || {
         StoreError::corrupt(
-            format!("the table {table:?}"),
-            "this build does not know it: use a newer one",
+            format!("table {table:?}"),
+            "this version of Saltern does not know the table; use a newer version",
         )
     };
     Table::OF_STATE.into_iter().find(|candidate| candidate.name() == table).ok_or_else(unknown)

@@ -156,8 +156,8 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
 
         let consistency = positions
             .check()
-            .map(|()| ((), CheckVerdict::Intact, "no entry is missing between them".to_owned()));
-        report.record("log, state and snapshots together", consistency);
+            .map(|()| ((), CheckVerdict::Intact, "no Raft log entry is missing between them".to_owned()));
+        report.record("Raft log, cluster state and snapshots together", consistency);
     }
 
     Ok(report)
@@ -176,21 +176,22 @@ fn check_mark(
     let path = data_dir.join(mark::FILE);
     let read = || -> Result<_, StoreError> {
         if engine.file_len(&path)?.is_none() {
-            return Ok((None, CheckVerdict::Absent, "no log was ever made here".to_owned()));
+            return Ok((None, CheckVerdict::Absent, "no Raft log was ever created in this data directory".to_owned()));
         }
 
         let contents = mark::decode(&path, &engine.read_file(&path, 0, mark::FILE_BYTES + 1)?)?;
         let summary =
-            format!("it says that the log had come to synced group {}", contents.row.generation);
+            format!("the Raft log was synced to disk up to write {}", contents.row.generation);
         let detail = match &contents.torn_slot {
             None => summary,
             Some((slot, cause)) => {
-                format!("{summary}; its slot {slot} is unreadable ({cause}), the other one counts")
+                format!("{summary}; copy {slot} of this record is unreadable ({cause}), so the \
+                         other copy is used")
             }
         };
         Ok((Some(contents.row), CheckVerdict::Intact, detail))
     };
-    report.record("the durable mark", read())
+    report.record("the Raft log's sync record", read())
 }
 
 /// Reads the whole Raft log, checks that it reaches as far as it is known to have been synced, and
@@ -227,16 +228,16 @@ fn check_log<E: LogEntry>(
         // A "synced group" is a batch of writes that was synced together. `generation` counts them.
         let detail = match (first_index, position.last) {
             (Some(first_index), Some((last, _))) => {
-                format!("entries {first_index} to {last}, synced group {}", position.generation)
+                format!("entries {first_index} to {last}, synced up to write {}", position.generation)
             }
-            _ => format!("no entries, synced group {}", position.generation),
+            _ => format!("no entries, synced up to write {}", position.generation),
         };
 
         let verdict = if position.is_empty() { CheckVerdict::Absent } else { CheckVerdict::Intact };
         Ok((position, verdict, detail))
     };
 
-    report.record("the log", read())
+    report.record("the Raft log", read())
 }
 
 /// Verifies every row of the tables, and adds the findings to `report`. Returns the index of the
@@ -252,7 +253,7 @@ fn check_state(
     let dir = data_dir.join(STATE);
     let number = match tables::read_current(engine, &dir) {
         Ok(number) => number,
-        Err(error) => return Ok(report.record::<u64>("the state", Err(error))),
+        Err(error) => return Ok(report.record::<u64>("the cluster state", Err(error))),
     };
 
     let dirs: Vec<String> = engine
@@ -265,7 +266,7 @@ fn check_state(
         let Some(current_dir) = &current_dir else {
             return match dirs.first() {
                 Some(subdir) => Err(tables::missing_current_error(&dir, subdir)),
-                None => Ok((0, CheckVerdict::Absent, "no state was ever made here".to_owned())),
+                None => Ok((0, CheckVerdict::Absent, "no cluster state was ever created in this data directory".to_owned())),
             };
         };
 
@@ -273,7 +274,7 @@ fn check_state(
         if !dirs.contains(current_dir) {
             return match number {
                 Some(tables::FIRST_INSTANCE) => {
-                    Ok((0, CheckVerdict::Absent, format!("{current_dir} is not made yet")))
+                    Ok((0, CheckVerdict::Absent, format!("{current_dir} has not been created yet")))
                 }
                 _ => Err(tables::missing_instance_error(&dir, current_dir)),
             };
@@ -288,18 +289,18 @@ fn check_state(
         Ok((
             index.applied,
             CheckVerdict::Intact,
-            format!("{rows} rows in {current_dir}, applied up to entry {}", index.applied),
+            format!("{current_dir} is applied up to log index {}; rows: {rows}", index.applied),
         ))
     };
 
-    let applied = report.record("the state", read());
+    let applied = report.record("the cluster state", read());
 
     // Any other subdirectory is left over from an interrupted snapshot install.
     for subdir in dirs.iter().filter(|dir| current_dir.as_ref() != Some(*dir)) {
         report.add(
-            format!("the state's directory {subdir}"),
+            format!("the cluster state's directory {subdir}"),
             CheckVerdict::Unfinished,
-            "an interrupted install has left it",
+            "left over from an interrupted installation of a Raft snapshot",
         );
     }
 
@@ -329,13 +330,13 @@ fn check_snapshots(
             let files = manifest.files.len();
             let bytes = manifest.bytes();
             let detail = format!(
-                "{files} files with {bytes} bytes, applied up to entry {}",
+                "applied up to log index {}; files: {files}, bytes: {bytes}",
                 manifest.applied
             );
             (manifest.applied, CheckVerdict::Intact, detail)
         });
 
-        if let Some(applied) = report.record(&format!("the snapshot {id}"), verified) {
+        if let Some(applied) = report.record(&format!("Raft snapshot {id}"), verified) {
             newest = newest.max(applied);
         }
         snapshot_ids.push(id);
@@ -348,9 +349,9 @@ fn check_snapshots(
         });
         if !belongs_to_snapshot {
             report.add(
-                format!("the snapshots' {name}"),
+                format!("{name} in the Raft snapshot directory"),
                 CheckVerdict::Unfinished,
-                "it never became a snapshot",
+                "left over from an incomplete Raft snapshot",
             );
         }
     }

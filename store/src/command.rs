@@ -535,7 +535,7 @@ pub enum CommandError {
     #[error("{0}")]
     NotFound(String),
     /// The target matches no accepted minion.
-    #[error("no accepted minion is among the targets")]
+    #[error("the target matches no accepted minion; check it against `saltern key list`")]
     NoTargets,
     /// The command conflicts with the current replicated state.
     #[error("{0}")]
@@ -551,8 +551,8 @@ pub enum CommandError {
     Denied(String),
     /// The caller has used the request id for a different request.
     #[error(
-        "this request id was already used for a different request, so nothing was done: \
-         repeat that request unchanged, or use a new id"
+        "this request id was already used for a different request, so nothing was done; repeat \
+         that request unchanged, or use a new id"
     )]
     RequestIdReused,
 }

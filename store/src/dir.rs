@@ -77,7 +77,8 @@ impl<E: LogEntry> Stores<E> {
         if positions.needs_snapshot(log.last_index()) {
             tracing::info!(
                 applied = positions.applied,
-                "the state is ahead of the log: a snapshot of it is made"
+                "the cluster state is ahead of the Raft log; creating a Raft snapshot, no action \
+                 is needed"
             );
             snapshots.create(&tables)?;
         }
@@ -117,22 +118,23 @@ impl StorePositions {
         let Self { log_is_empty, purged, applied, snapshot } = *self;
         if log_is_empty && applied > 0 {
             let cause = format!(
-                "it is empty, not even a vote is in it, and the state has applied entry {applied}"
+                "it is completely empty, although the cluster state has applied log index \
+                 {applied}"
             );
-            return Err(StoreError::corrupt("the log", cause));
+            return Err(StoreError::corrupt("the Raft log", cause));
         }
 
         if applied.max(snapshot) < purged {
             let newest = if snapshot == 0 {
-                "there is no snapshot".into()
+                "there is no Raft snapshot".into()
             } else {
-                format!("the snapshot at {snapshot}")
+                format!("the newest Raft snapshot is at {snapshot}")
             };
             let cause = format!(
-                "it stands at entry {applied} and {newest}, but the log begins behind entry \
-                 {purged}"
+                "entries are missing: it is at log index {applied} and {newest}, but the Raft log \
+                 begins after index {purged}"
             );
-            return Err(StoreError::corrupt("the state", cause));
+            return Err(StoreError::corrupt("the cluster state", cause));
         }
 
         Ok(())
@@ -188,9 +190,9 @@ mod tests {
         }
 
         for (gap, expected) in [
-            (positions(true, 0, 7, 0), "not even a vote"),
-            (positions(false, 10, 9, 0), "no snapshot"),
-            (positions(false, 10, 0, 9), "the snapshot at 9"),
+            (positions(true, 0, 7, 0), "it is completely empty"),
+            (positions(false, 10, 9, 0), "no Raft snapshot"),
+            (positions(false, 10, 0, 9), "Raft snapshot is at 9"),
         ] {
             let message = gap.check().expect_err(expected).to_string();
             assert!(message.contains(expected), "{message}");

@@ -26,7 +26,7 @@ pub enum StoreError {
     },
     /// Another process has the directory open.
     #[error(
-        "the directory {} is in use by another process; stop that one or choose another data \
+        "the directory {} is in use by another process; stop that process, or choose another data \
          directory",
         path.display()
     )]
@@ -49,8 +49,8 @@ pub enum StoreError {
     Newer(#[from] NewerVersionError),
     /// The disk is full, or a quota is exhausted.
     #[error(
-        "the disk is full: {doing} in {} failed ({cause}); free some space there, or raise the \
-         quota, and start this master again: nothing that was acknowledged is lost",
+        "the disk is full: {doing} in {} failed ({cause}); free some space or raise the quota, \
+         then restart this master; no acknowledged write is lost",
         path.display()
     )]
     Full {
@@ -63,9 +63,9 @@ pub enum StoreError {
     },
     /// The file system is read-only.
     #[error(
-        "the file system is read-only: {doing} in {} failed ({cause}); a system mounts a disk \
-         with errors like that, so look at its log, make it writable and start this master again: \
-         nothing that was acknowledged is lost",
+        "the file system is read-only: {doing} in {} failed ({cause}); check the kernel log for \
+         disk errors, make the file system writable, then restart this master; no acknowledged \
+         write is lost",
         path.display()
     )]
     ReadOnly {
@@ -78,9 +78,8 @@ pub enum StoreError {
     },
     /// The process or the system has no file descriptor left.
     #[error(
-        "no file descriptor is left: {doing} in {} failed ({cause}); raise the limit of open \
-         files (LimitNOFILE= of the unit) and start this master again: nothing that was \
-         acknowledged is lost",
+        "too many open files: {doing} in {} failed ({cause}); raise LimitNOFILE= in the systemd \
+         unit, then restart this master; no acknowledged write is lost",
         path.display()
     )]
     Descriptors {
@@ -92,7 +91,7 @@ pub enum StoreError {
         cause: String,
     },
     /// The storage engine or the file system failed in another way.
-    #[error("storage failed while {doing} in {}: {cause}", path.display())]
+    #[error("storage error while {doing} in {}: {cause}", path.display())]
     Engine {
         /// The operation that failed, as a phrase such as "restoring a state".
         doing: &'static str,
@@ -102,7 +101,8 @@ pub enum StoreError {
         cause: String,
     },
     /// A log entry's index does not directly follow that of the previous entry.
-    #[error("entry {found} does not follow entry {last}; the log and the state disagree")]
+    #[error("Raft log entry {found} does not directly follow entry {last}; this is a bug or \
+             corrupt data")]
     Order {
         /// The index of the previous entry.
         last: u64,
@@ -110,7 +110,7 @@ pub enum StoreError {
         found: u64,
     },
     /// A snapshot's manifest, or a piece of its data, is invalid or inconsistent.
-    #[error("the snapshot {id:?} cannot be used: {cause}")]
+    #[error("cannot use Raft snapshot {id:?}: {cause}")]
     Snapshot {
         /// The snapshot's id.
         id: String,
@@ -119,7 +119,8 @@ pub enum StoreError {
     },
     /// An earlier write failed, so the data in memory may be ahead of the disk. The master must be
     /// restarted.
-    #[error("an earlier write failed; restart this master")]
+    #[error("this master cannot write because an earlier write to its disk failed; check the \
+             disk, then restart this master")]
     Broken,
 }
 
@@ -233,8 +234,10 @@ impl From<StoreError> for io::Error {
 
 impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
-        tracing::error!(%error, "cannot read the replicated state");
-        Self::new(ApiErrorCode::Internal, format!("this master cannot read its data: {error}"))
+        tracing::error!(%error, "cannot read the cluster state for an API request; check this \
+                                 master's disk");
+        Self::new(ApiErrorCode::Internal, format!("this master cannot read its data: {error}; use another master, \
+                                 and check this one's log"))
     }
 }
 
@@ -254,10 +257,10 @@ mod tests {
             ("Disk quota exceeded (os error 122)", "raise the quota"),
             (
                 "IO error: Read-only file system: While open a file for appending",
-                "make it writable",
+                "make the file system writable",
             ),
             ("IO error: Too many open files: While open a file for random read", "LimitNOFILE"),
-            ("IO error: Input/output error", "storage failed while writing"),
+            ("IO error: Input/output error", "storage error while writing"),
         ] {
             let text = StoreError::engine("writing", Path::new("/d"), cause.into()).to_string();
             assert!(

@@ -164,7 +164,7 @@ fn fuzz_durable_mark() {
             Ok(slot) => assert_eq!(MarkRow::open(&slot), Ok(decoded)),
             // The canonical encoding may be longer than the input. If it does not fit a slot, it
             // must be refused, not truncated.
-            Err(cause) => assert!(cause.contains("more than a slot takes"), "{cause}"),
+            Err(cause) => assert!(cause.contains("too large for the file"), "{cause}"),
         }
         true
     });

@@ -35,14 +35,16 @@ impl StoreHealth {
     pub fn record_bad_data(&self, error: &StoreError) {
         if matches!(error, StoreError::Newer(_)) && self.errors.newer.set(error.to_string()).is_ok()
         {
-            tracing::error!(%error, "this master's program is too old for its cluster: it stops");
+            tracing::error!(%error, "this master's version of Saltern is too old for the cluster, so \
+                                 it is stopping; upgrade it and start it again");
         }
         if matches!(error, StoreError::Corrupt { .. })
             && self.errors.corrupt.set(error.to_string()).is_ok()
         {
             tracing::error!(
                 %error,
-                "this master's data cannot be trusted: it stops serving, voting and replicating"
+                "this master's data is corrupt, so it stops serving, voting and replicating; \
+                 replace its data with `saltern-master rejoin`"
             );
         }
     }
@@ -55,7 +57,8 @@ impl StoreHealth {
             return;
         }
         if self.errors.failed.set(error.to_string()).is_ok() {
-            tracing::error!(%error, "this master's disk takes no more writes: it stops");
+            tracing::error!(%error, "cannot write to this master's disk, so the master is stopping; \
+                                 fix the disk or free some space, then restart the master");
         }
     }
 

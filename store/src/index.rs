@@ -198,7 +198,7 @@ impl Index {
             |name: &str, default: u64| Ok::<_, StoreError>(number(name)?.unwrap_or(default));
         let level = feature_level::read(kv)?;
         let next_ordinal = u32::try_from(number_or(meta::NEXT_ORDINAL, 1)?)
-            .map_err(|error| StoreError::corrupt("the counter next_ordinal", error))?;
+            .map_err(|error| StoreError::corrupt("the stored counter of minion numbers", error))?;
 
         // Load the counters and the tables that map directly to a field.
         let mut index = Self {
@@ -315,12 +315,12 @@ impl Index {
 ///
 /// Fails if the record is missing or a row is corrupt.
 fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
-    let missing_record = || StoreError::corrupt(format!("the open job {jid}"), "it has no record");
+    let missing_record = || StoreError::corrupt(format!("open job {jid}"), "its record is missing from the cluster state");
     let row = job::get(kv, jid)?.ok_or_else(missing_record)?;
     let spec = row
         .job
         .decode_unverified()
-        .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
     let starts_queued = row.queues_minions();
 
     let mut open = OpenJob {
@@ -361,7 +361,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
             // A queued minion has no progress row, so this status is never stored.
             Progress::Held => {
-                return Err(StoreError::corrupt(format!("the open job {jid}"), "a row says held"));
+                return Err(StoreError::corrupt(format!("open job {jid}"), "a minion has the stored status `held`, which is never written"));
             }
 
             // These minions are finished without a return, so they belong to no set.

@@ -85,11 +85,11 @@ impl MarkRow {
     /// Fails with `Corrupt` if the log has fewer synced groups of writes (a lower `generation`), or
     /// as many but a different vote, last entry or purge position.
     pub(crate) fn check(&self, log: &Self) -> Result<(), StoreError> {
-        let corrupt = |cause: String| Err(StoreError::corrupt("the log", cause));
+        let corrupt = |cause: String| Err(StoreError::corrupt("the Raft log", cause));
         if log.generation < self.generation {
             return corrupt(format!(
-                "it stands at its synced group {}, the durable mark says that group {} was on the \
-                 disk: it has lost its end or is an older copy",
+                "it ends at write {}, but write {} was synced to disk earlier, so it was \
+                 truncated or replaced by an older copy",
                 log.generation, self.generation
             ));
         }
@@ -101,11 +101,12 @@ impl MarkRow {
         for (what, same) in [
             ("vote", log.vote == self.vote),
             ("last entry", log.last == self.last),
-            ("beginning", log.purged == self.purged),
+            ("first entry", log.purged == self.purged),
         ] {
             if !same {
                 return corrupt(format!(
-                    "its {what} is not the one that the durable mark holds for the same group"
+                    "its {what} differs from the one that was recorded when the log was synced to \
+                     disk"
                 ));
             }
         }
@@ -121,7 +122,7 @@ impl MarkRow {
             .ok()
             .filter(|len| usize::from(*len) <= SLOT_BYTES - HEADER_BYTES);
         let len = len.ok_or_else(|| {
-            format!("its record has {} bytes, more than a slot takes", record.len())
+            format!("the record has {} bytes, which is too large for the file; this is a bug", record.len())
         })?;
 
         let mut body = Vec::with_capacity(SLOT_BYTES);
@@ -135,14 +136,14 @@ impl MarkRow {
     /// with a description if the slot is damaged.
     pub(crate) fn open(slot: &[u8]) -> Result<Self, String> {
         if slot.len() != SLOT_BYTES {
-            return Err(format!("it has {} bytes, a slot has {SLOT_BYTES}", slot.len()));
+            return Err(format!("it has {} bytes instead of {SLOT_BYTES}", slot.len()));
         }
 
         let body = frame::open(slot)?;
-        let (len, rest) = body.split_first_chunk::<2>().ok_or("it has no length")?;
+        let (len, rest) = body.split_first_chunk::<2>().ok_or("its length field is missing")?;
         let record = rest
             .get(..usize::from(u16::from_be_bytes(*len)))
-            .ok_or("its length leads out of the slot")?;
+            .ok_or("its length field is out of range")?;
         saltern_wire::decode(record).map_err(|error| error.to_string())
     }
 }
@@ -174,12 +175,12 @@ pub(crate) struct MarkContents {
 /// Decodes `bytes`, the contents of the mark file at `path`. The file records in two alternating
 /// slots how far the Raft log was synced, and the newer intact slot counts.
 ///
-/// Fails with `Corrupt` if the file has the wrong size or both slots are unreadable.
+/// Fails with `Corrupt` if the file has the wrong size or both copies of the record are unreadable.
 pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreError> {
     let corrupt =
-        |cause: String| StoreError::corrupt(format!("the durable mark {}", path.display()), cause);
+        |cause: String| StoreError::corrupt(format!("the Raft log's sync record {}", path.display()), cause);
     if bytes.len() != FILE_BYTES {
-        return Err(corrupt(format!("it has {} bytes, it must have {FILE_BYTES}", bytes.len())));
+        return Err(corrupt(format!("it has {} bytes instead of {FILE_BYTES}", bytes.len())));
     }
 
     let (first, second) = bytes.split_at(SLOT_BYTES);
@@ -194,7 +195,7 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreErr
         (Err(cause), Ok(b)) => {
             Ok(MarkContents { row: b, torn_slot: Some((0, cause)), newest_slot: 1 })
         }
-        (Err(a), Err(b)) => Err(corrupt(format!("both slots are unreadable: {a}; {b}"))),
+        (Err(a), Err(b)) => Err(corrupt(format!("both copies of the record are unreadable: {a}; {b}"))),
     }
 }
 
@@ -218,7 +219,8 @@ impl Mark {
                 path = %path.display(),
                 slot,
                 cause,
-                "a slot of the durable mark is unreadable"
+                "one of the two copies of the Raft log's sync record is unreadable, as can happen \
+                 after a crash; using the other copy, no action is needed"
             );
         }
 
@@ -235,7 +237,7 @@ impl Mark {
         engine.replace_file(path, &[slot.as_slice(), &slot].concat())?;
         match Self::open(engine, path)? {
             Some((mark, _)) => Ok(mark),
-            None => Err(write_error(path, "it is gone right after it was made".into())),
+            None => Err(write_error(path, "the file disappeared immediately after it was created".into())),
         }
     }
 
@@ -275,13 +277,13 @@ impl Mark {
 /// far it was synced, is missing.
 pub(crate) fn missing_error(path: &Path) -> StoreError {
     StoreError::corrupt(
-        format!("the durable mark {}", path.display()),
-        "it is missing, and the log is not empty",
+        format!("the Raft log's sync record {}", path.display()),
+        "the file is missing, although the Raft log is not empty",
     )
 }
 
 fn write_error(path: &Path, cause: String) -> StoreError {
-    StoreError::Engine { doing: "writing the durable mark", path: path.into(), cause }
+    StoreError::Engine { doing: "writing the Raft log's sync record", path: path.into(), cause }
 }
 
 #[cfg(test)]
@@ -333,7 +335,7 @@ mod tests {
         assert!(mark.check(&row(4)).is_ok(), "the log may be ahead");
 
         for (log, expected) in [
-            (row(2), "lost its end"),
+            (row(2), "was truncated"),
             (MarkRow { vote: None, ..row(3) }, "vote"),
             (MarkRow { last: Some((30, 8)), ..row(3) }, "last entry"),
             (MarkRow { purged: Some(1), ..row(3) }, "beginning"),

@@ -12,7 +12,7 @@ pub fn raise_priority() {
         tracing::debug!(
             %error,
             thread = std::thread::current().name(),
-            "cannot raise the priority of this thread"
+            "cannot raise the scheduling priority of this thread; continuing at normal priority"
         );
     }
 }

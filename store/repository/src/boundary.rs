@@ -275,7 +275,7 @@ fn has_git(path: &Path) -> bool {
 
 fn link_outside_error(path: &Path, target: &Path, links: &LinkPolicy) -> io::Error {
     io::Error::other(format!(
-        "{} links to {}, which is outside the tree: remove the link, or allow its target with {}",
+        "{} links to {}, which is outside the tree; remove the link, or allow its target with {}",
         path.display(),
         target.display(),
         links.option

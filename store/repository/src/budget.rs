@@ -76,14 +76,15 @@ impl Budget {
         self.steps += 1;
         if self.steps > STEPS_MAX {
             return refuse(format!(
-                "reading the tree takes more than {STEPS_MAX} steps: replace some links by files, \
-                 or remove ignored files"
+                "the tree has too many entries to scan (the limit is {STEPS_MAX} steps, counting \
+                 ignored files and followed links); replace some symbolic links with files, or \
+                 remove ignored files"
             ));
         }
 
         match &self.deadline {
             Some(deadline) if deadline.has_passed() => refuse(format!(
-                "reading the tree takes more than {} s: try again, or split the tree",
+                "reading the file tree timed out after {} s; try again, or split the tree",
                 deadline.timeout.as_secs()
             )),
             Some(_) | None => Ok(()),
@@ -104,16 +105,16 @@ impl Budget {
 
         if path.len() > PATH_BYTES_MAX || path.matches('/').count() >= TREE_DEPTH_MAX {
             return refuse(format!(
-                "{path}: a path may have {TREE_DEPTH_MAX} names and {PATH_BYTES_MAX} bytes: \
-                 shorten it"
+                "the path {path} exceeds the limit of {TREE_DEPTH_MAX} levels or {PATH_BYTES_MAX} \
+                 bytes; shorten it"
             ));
         }
 
         self.path_bytes += path.len();
         if self.path_bytes > TREE_PATHS_BYTES_MAX {
             return refuse(format!(
-                "the paths of the tree have more than {} MiB together: \
-                 put some files into an archive or another environment",
+                "the total length of the tree's paths exceeds the limit of {} MiB; move some \
+                 files into an archive or another environment",
                 TREE_PATHS_BYTES_MAX >> 20
             ));
         }
@@ -126,13 +127,13 @@ impl Budget {
     pub(crate) fn add_bytes(&mut self, path: &str, size: u64) -> Result<(), RepositoryError> {
         self.content_bytes = self.content_bytes.saturating_add(size);
         let excess = if size > FILE_BYTES_MAX {
-            format!("{path} has {size} bytes, and a file may have {} GiB", FILE_BYTES_MAX >> 30)
+            format!("{path} has {size} bytes, which exceeds the limit of {} GiB for a file", FILE_BYTES_MAX >> 30)
         } else if self.content_bytes > TREE_BYTES_MAX {
-            format!("the tree has more than {} GiB", TREE_BYTES_MAX >> 30)
+            format!("the file tree exceeds the limit of {} GiB", TREE_BYTES_MAX >> 30)
         } else {
             return Ok(());
         };
-        refuse(format!("{excess}: serve large files over HTTPS, with source_hash"))
+        refuse(format!("{excess}; serve large files over HTTPS instead, with source_hash"))
     }
 
     /// Reads the content of the git object `id`, which must be of `kind`, and counts its size
@@ -149,8 +150,8 @@ impl Budget {
         self.read_bytes += content.len();
         if self.read_bytes > READ_BYTES_MAX {
             return refuse(format!(
-                "the directories and links of the tree have more than {} MiB: \
-                 put some files into an archive or another environment",
+                "the tree's directory listings and links exceed the limit of {} MiB; move some \
+                 files into an archive or another environment",
                 READ_BYTES_MAX >> 20
             ));
         }
@@ -183,7 +184,8 @@ pub(crate) fn read_modes(
         || content.iter().filter(|byte| **byte == b'\n').count() > TREE_FILES_MAX
     {
         return refuse(
-            "the list of modes is longer than a tree can be: list each file once".into(),
+            "the push's list of file modes is longer than the largest allowed tree needs; list \
+             each file only once".into(),
         );
     }
     Ok(Modes::parse(&content)?)
@@ -215,8 +217,8 @@ fn has_too_many_entries(mut content: &[u8]) -> bool {
 
 fn too_many<T>(what: &str) -> Result<T, RepositoryError> {
     refuse(format!(
-        "the tree has more than {TREE_FILES_MAX} {what}: put some into an archive or another \
-         environment"
+        "the tree exceeds the limit of {TREE_FILES_MAX} {what}; move some into an archive or \
+         another environment"
     ))
 }
 
@@ -262,6 +264,6 @@ mod tests {
             budget.step().err()
         });
 
-        assert!(refusal.is_some_and(|refusal| refusal.to_string().contains("takes more than 0 s")));
+        assert!(refusal.is_some_and(|refusal| refusal.to_string().contains("timed out after 0 s")));
     }
 }

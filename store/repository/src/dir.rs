@@ -298,8 +298,8 @@ impl Directory {
         let real = boundary.resolve(path).map_err(read_error)?;
         if self.private.iter().any(|private| real.starts_with(private)) {
             return Err(RepositoryError::Refused(format!(
-                "{path} is {}, which is private to the master: remove it, \
-                 or name it in file_ignore_glob",
+                "cannot publish {path}: it resolves to {}, which is private to the master; remove \
+                 it, or exclude it with file_ignore_glob",
                 real.display()
             )));
         }
@@ -318,7 +318,7 @@ impl Directory {
         match value {
             Some(value) if is_unchanged(&file) => Ok(value),
             _ => Err(RepositoryError::Refused(format!(
-                "{path} changed while it was read: try again"
+                "{path} changed while it was being read; try again"
             ))),
         }
     }
@@ -391,7 +391,8 @@ impl Scanner<'_> {
                 return Ok(Some(Node::File(fingerprint)));
             }
             Ok(ExaminedEntry::Other) => {
-                self.notes.push(format!("{path} is left out: it is neither a file nor a directory"))
+                self.notes.push(format!("{path} was skipped because it is neither a regular file nor a \
+                                 directory"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.notes.push(dangling_link_note(path))
@@ -441,7 +442,7 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
 
     let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
         let user = rustix::process::geteuid().as_raw();
-        format!("allow it with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`", root.display())
+        format!("grant read access with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`", root.display())
     } else {
         "check the path".to_owned()
     };

@@ -124,11 +124,12 @@ pub enum RepositoryError {
     /// The object is not stored. For [`Repository::hold`], either the commit or an object that it
     /// reaches is missing.
     #[error(
-        "the object {0} is missing or incomplete on this master: try again, or ask another master"
+        "git object {0} is missing or incomplete on this master; try again, or use another master"
     )]
     Missing(ObjectId),
     /// The data on disk is damaged.
-    #[error("the repository is corrupt ({0}): ask another master while this one fetches it anew")]
+    #[error("this master's git repository is corrupt ({0}); use another master while this one \
+             downloads it again")]
     Corrupt(String),
     /// The input is invalid or exceeds a limit. The message names the file or limit, and the
     /// remedy.

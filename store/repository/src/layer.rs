@@ -71,7 +71,8 @@ pub fn from_commit(
         }
         _ => {
             return Err(RepositoryError::Refused(format!(
-                "there is no directory {:?}: correct `root`",
+                "directory {:?} not found in the git repository; correct the remote's `root` \
+                 option",
                 import.root
             )));
         }
@@ -227,8 +228,8 @@ impl Importer {
             EntryKind::File | EntryKind::Executable => Ok(Some(entry)),
             EntryKind::Directory => self.import_dir(path, real, entry).map(Some),
             EntryKind::Submodule => Err(RepositoryError::Refused(format!(
-                "{real} is a submodule: name its repository as a remote with a mountpoint, \
-                 or push a checkout with `saltern files push`"
+                "{real} is a git submodule, which is not supported; configure its repository as a \
+                 remote with a mountpoint, or push a checkout with `saltern files push`"
             ))),
             EntryKind::Link => match self.resolve(real)? {
                 Some((real, target)) => self.import_entry(path, &real, target),
@@ -246,7 +247,8 @@ impl Importer {
     fn resolve(&mut self, path: &str) -> Result<Option<(String, Entry)>, RepositoryError> {
         let outside_error = || {
             RepositoryError::Refused(format!(
-                "{path} links out of the repository: commit its target"
+                "{path} is a symbolic link to a path outside the repository; commit the target \
+                 file instead of the link"
             ))
         };
         // `remaining` is a stack of the components still to resolve, with the next one on top.
@@ -305,9 +307,9 @@ impl Importer {
 }
 
 pub(crate) fn link_loop_error(path: &str) -> RepositoryError {
-    RepositoryError::Refused(format!("{path} is a link that leads in a circle: remove it"))
+    RepositoryError::Refused(format!("{path} is a symbolic link that forms a loop; remove it"))
 }
 
 pub(crate) fn dangling_link_note(path: &str) -> String {
-    format!("{path} is left out: it is a link to nothing")
+    format!("{path} was skipped because it is a broken symbolic link")
 }

@@ -65,7 +65,8 @@ pub(crate) fn check_readable(id: ObjectId, size: u64) -> Result<(), RepositoryEr
         return Ok(());
     }
     let message = format!(
-        "the object {id} has {size} bytes, and at most {OBJECT_BYTES_MAX} are parsed: split it"
+        "git object {id} has {size} bytes, which exceeds the limit of {OBJECT_BYTES_MAX}; split \
+         the directory or file"
     );
     Err(RepositoryError::Refused(message))
 }

@@ -204,7 +204,7 @@ pub fn read_commit(repository: &dyn Repository, id: ObjectId) -> Result<Commit, 
     if content.len() > COMMIT_BYTES_MAX {
         let limit = COMMIT_BYTES_MAX >> 20;
         return Err(RepositoryError::Refused(format!(
-            "the commit {id} has more than {limit} MiB: shorten its message"
+            "commit {id} exceeds the limit of {limit} MiB; shorten its message"
         )));
     }
     Ok(Commit::parse(&content)?)

@@ -24,7 +24,7 @@ pub(crate) fn make_dir(dir: &Path) -> Result<(), StoreError> {
     // A full or faulty disk keeps its specific error. Only other errors suggest that the path
     // itself was badly chosen.
     let to_store_error = |source: std::io::Error| {
-        let classified = StoreError::file("making a file", dir, &source);
+        let classified = StoreError::file("creating a file", dir, &source);
         let is_bad_path = matches!(classified, StoreError::Engine { .. });
         if is_bad_path {
             StoreError::Directory { path: dir.to_path_buf(), source }

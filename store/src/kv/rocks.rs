@@ -112,7 +112,7 @@ fn check_current_file(dir: &Path) -> Result<(), StoreError> {
     if has_data && !names.iter().any(|name| name == "CURRENT") {
         return Err(StoreError::corrupt(
             format!("the database in {}", dir.display()),
-            "its file CURRENT is missing",
+            "its CURRENT file is missing",
         ));
     }
     Ok(())
@@ -223,9 +223,9 @@ impl RocksKv {
 
     fn family(&self, table: Table) -> Result<&ColumnFamily, StoreError> {
         self.db.cf_handle(table.name()).ok_or_else(|| StoreError::Engine {
-            doing: "looking for a table",
+            doing: "looking up a table",
             path: self.path.clone(),
-            cause: format!("this instance has no table {}", table.name()),
+            cause: format!("the database has no table {}, which is a bug", table.name()),
         })
     }
 }
@@ -328,7 +328,7 @@ impl Kv for RocksKv {
             let what = format!("the database in {}", self.path.display());
             return Err(StoreError::corrupt(
                 what,
-                format!("{bad_blocks} blocks of its tables do not fit their checksums"),
+                format!("checksums do not match in {bad_blocks} of its data blocks"),
             ));
         }
 
@@ -398,7 +398,7 @@ impl Kv for RocksKv {
                 self.db.property_int_value_cf(self.family(*table)?, "rocksdb.live-sst-files-size");
             Ok(sum.saturating_add(
                 bytes
-                    .map_err(|error| self.store_error("asking for its size", &error))?
+                    .map_err(|error| self.store_error("reading the database's size", &error))?
                     .unwrap_or(0),
             ))
         })
@@ -408,7 +408,7 @@ impl Kv for RocksKv {
         // RocksDB flushes all tables atomically as part of creating the checkpoint.
         let created =
             Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(into));
-        created.map_err(|error| self.store_error("making a checkpoint", &error))?;
+        created.map_err(|error| self.store_error("creating a checkpoint", &error))?;
         for name in disk::list(into)? {
             disk::sync(&into.join(name))?;
         }

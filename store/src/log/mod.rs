@@ -447,7 +447,8 @@ impl<E: LogEntry> Log<E> {
     /// fit into the file that records how far the log was synced (the durable mark).
     pub fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) {
         if vote.len() > mark::VALUE_BYTES_MAX {
-            let cause = format!("a vote of {} bytes, more than the durable mark takes", vote.len());
+            let cause = format!("cannot save a Raft vote of {} bytes: it exceeds the size limit, \
+                                 which is a bug", vote.len());
             done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));
             return;
         }
@@ -490,17 +491,17 @@ impl<E: LogEntry> Log<E> {
 
 /// Decodes the stored row of log entry `index`, verifying its checksum, format and index.
 fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
-    let corrupt = |cause: String| StoreError::corrupt(format!("log entry {index}"), cause);
-    let body = frame::open_named(format!("log entry {index}"), row)?;
+    let corrupt = |cause: String| StoreError::corrupt(format!("Raft log entry {index}"), cause);
+    let body = frame::open_named(format!("Raft log entry {index}"), row)?;
     if let Some(newer) = E::newer_format(body) {
         return Err(
-            NewerVersionError::format(format!("log entry {index}"), newer.0, newer.1).into()
+            NewerVersionError::format(format!("Raft log entry {index}"), newer.0, newer.1).into()
         );
     }
 
     let entry = E::decode(body).map_err(corrupt)?;
     if entry.index() != index {
-        return Err(corrupt(format!("it says that it is entry {}", entry.index())));
+        return Err(corrupt(format!("it contains the data of entry {}", entry.index())));
     }
     Ok(entry)
 }
@@ -509,8 +510,8 @@ fn decode<E: LogEntry>(index: u64, row: &[u8]) -> Result<E, StoreError> {
 /// `index`.
 fn missing_entry_error(index: u64, next: u64) -> StoreError {
     StoreError::corrupt(
-        format!("log entry {index}"),
-        format!("it is not there, the next one is {next}"),
+        format!("Raft log entry {index}"),
+        format!("it is missing, and the next stored entry is {next}"),
     )
 }
 
@@ -543,7 +544,7 @@ impl<E: LogEntry> Tail<E> {
     pub(crate) fn load(kv: &dyn Kv) -> Result<(Self, MarkRow), StoreError> {
         let read_meta = |name: &str| -> Result<Option<Vec<u8>>, StoreError> {
             let row = kv.get(Table::LogMeta, &table::key(&[name.as_bytes()]))?;
-            let what = || format!("the log's record of {name:?}");
+            let what = || format!("the Raft log's {name:?} record");
             row.map(|row| frame::open_named(what(), &row).map(<[u8]>::to_vec)).transpose()
         };
 
@@ -672,6 +673,6 @@ impl<E: LogEntry> Tail<E> {
 pub(crate) fn decode_purge_point(row: &[u8]) -> Result<PurgePoint, StoreError> {
     let (index, position) = row
         .split_first_chunk::<8>()
-        .ok_or_else(|| StoreError::corrupt("the log's beginning", "it has no index"))?;
+        .ok_or_else(|| StoreError::corrupt("the record of the Raft log's first entry", "it is too short to contain a log index"))?;
     Ok(PurgePoint { index: u64::from_be_bytes(*index), position: position.to_vec() })
 }

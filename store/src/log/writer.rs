@@ -174,7 +174,7 @@ impl<E: LogEntry> Writer<E> {
                         });
 
                     Some(spawned.map_err(|error| {
-                        StoreError::file("starting the log's thread", dir, &error)
+                        StoreError::file("starting the Raft log's writer thread", dir, &error)
                     })?)
                 }
             };
@@ -249,7 +249,7 @@ impl<E: LogEntry> Drop for Writer<E> {
         // The last handle may be dropped inside a callback, on the writer thread itself. That
         // thread cannot join itself, and exits on its own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-            tracing::error!("the log's thread ended by a panic");
+            tracing::error!("the thread that writes the Raft log panicked; this is a bug");
         }
     }
 }
@@ -310,8 +310,8 @@ impl<E: LogEntry> WriterState<E> {
         if !queue.closing {
             let dir = self.dir.display();
             eprintln!(
-                "the log in {dir} has failed and the process did not end within {ABORT_TIMEOUT:?}, \
-                 aborting: {error}"
+                "cannot write the Raft log in {dir}: {error}; aborting, because the master did \
+                 not stop within {ABORT_TIMEOUT:?}; check the disk, then restart the master"
             );
             std::process::abort();
         }
@@ -503,7 +503,7 @@ fn meta_key(name: &str) -> Key {
 ///
 /// Fails with [`StoreError::Corrupt`] if the row is not 8 bytes long.
 pub(crate) fn parse_generation(row: &[u8]) -> Result<u64, StoreError> {
-    let wrong = |_| StoreError::corrupt("the log's generation", "it does not have 8 bytes");
+    let wrong = |_| StoreError::corrupt("the Raft log's write counter", "it is not 8 bytes long");
     row.try_into().map(u64::from_be_bytes).map_err(wrong)
 }
 

@@ -9,6 +9,7 @@
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
 
+use saltern_wire::time::human_millis;
 use super::{ApplyError, Transaction, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
@@ -70,8 +71,8 @@ pub(super) fn apply(
         AccessCommand::Revoke { id } => {
             if !tx.index.access.contains_key(id) {
                 return Err(CommandError::NotFound(format!(
-                    "there is no token {id}: it has ended, or was revoked; \
-                     `saltern token list` shows those there are"
+                    "token {id} not found; it may have expired or been revoked, see `saltern \
+                     token list`"
                 ))
                 .into());
             }
@@ -95,7 +96,8 @@ pub(super) fn apply(
         }
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
-                return Err(CommandError::Invalid(format!("no session lasts until {until}")).into());
+                return Err(CommandError::Invalid(format!("cannot sign out of the web UI: the session's expiry time {until} \
+                                 is too far in the future")).into());
             }
 
             // The session counts as signed out for as long as this timer row exists.
@@ -122,7 +124,7 @@ fn validate_new_token(
     grant.check().map_err(invalid)?;
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         return Err(CommandError::Invalid(format!(
-            "a token for {ttl_ms} ms: it needs {TTL_MS_MIN} to {TTL_MS_MAX} (366 days)"
+            "invalid token lifetime of {}; specify between {} and 366 days", human_millis(ttl_ms), human_millis(TTL_MS_MIN)
         )));
     }
 
@@ -130,14 +132,15 @@ fn validate_new_token(
         tx.index.access.iter().find(|(existing, row)| **existing == id || row.name == name)
     {
         return Err(CommandError::Conflict(format!(
-            "the token {existing} has the name {name:?} or this id already: take another name, \
-             or revoke that one first"
+            "a token with the name {name:?} or the same id already exists (token {existing}); \
+             choose another name, or revoke that token with `saltern token revoke`"
         )));
     }
 
     if tx.index.access.len() >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
-            "there are {TOKENS_MAX} tokens: revoke some that are unused"
+            "the cluster has reached the limit of {TOKENS_MAX} API tokens; revoke unused ones \
+             with `saltern token revoke`"
         )));
     }
 
@@ -257,7 +260,7 @@ fn current_grant(index: &Index, time: LogicalTime, actor: &Actor) -> Result<Gran
 
     let expired = || {
         CommandError::Denied(format!(
-            "the token {id} ({}) has ended or was revoked: ask an admin for another one",
+            "token {id} ({}) has expired or was revoked; ask an admin for a new one",
             actor.name
         ))
     };
@@ -290,5 +293,5 @@ fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>
 
 /// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
 fn decode_stored_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
+    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
 }

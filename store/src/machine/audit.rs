@@ -225,10 +225,10 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         // `Want`, `Draw` and `Rotate` request, announce and activate a new version (epoch) of the
         // secret that all masters share.
         Command::Secret(SecretCommand::Want { epoch }) => {
-            ("secret.rotate", format!("the one after {epoch}"))
+            ("secret.rotate", format!("replaces version {epoch} of the cluster encryption key"))
         }
         Command::Secret(SecretCommand::Draw(drawn)) => {
-            ("secret.draw", format!("{}, signed by master {}", drawn.epoch, drawn.drawer))
+            ("secret.draw", format!("version {}, signed by master {}", drawn.epoch, drawn.drawer))
         }
 
         // The CA's private key is split among the masters. `Accuse` reports a wrong part of it.
@@ -236,7 +236,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Secret(SecretCommand::Accuse(accusation)) => (
             "ca.wrong-part",
             format!(
-                "dealt by master {}, reported by master {}",
+                "distributed by master {}, reported by master {}",
                 accusation.dealer, accusation.witness
             ),
         ),
@@ -246,7 +246,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
             ("ca.share", format!("among the masters {}", holders.join(", ")))
         }
         Command::Secret(SecretCommand::Shared { holders }) => {
-            ("ca.shared", format!("sharing {}", holders.number))
+            ("ca.shared", format!("round {}", holders.number))
         }
         Command::Access(AccessCommand::Create { id, name, grant, .. }) => (
             "token.create",

@@ -27,6 +27,7 @@
 //!
 //! A job that was sent to all its minions at once cannot be paused, because no minions are queued.
 
+use saltern_wire::time::human_millis;
 use super::job::{self, Involvement};
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
@@ -82,20 +83,22 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
 /// accepting the job is out of range.
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
-        return Err(CommandError::Invalid(format!("{:?} is no size of a batch", policy.size)));
+        return Err(CommandError::Invalid(format!("invalid batch size {}; specify at least 1 minion, or a \
+                                 percentage above 0% and up to 100%", policy.size)));
     }
 
     if policy.wait_ms > WAIT_MS_MAX {
-        let wait = policy.wait_ms;
+        let wait = human_millis(policy.wait_ms);
         return Err(CommandError::Invalid(format!(
-            "a rest of {wait} ms is too long, the limit is {WAIT_MS_MAX} (a day)"
+            "the batch wait of {wait} exceeds the limit of 1 day; specify a shorter --batch-wait"
         )));
     }
 
     if policy.slot_timeout_ms == 0 || policy.slot_timeout_ms > BATCH_DURATION_MS_MAX {
-        let timeout = policy.slot_timeout_ms;
+        let timeout = human_millis(policy.slot_timeout_ms);
         return Err(CommandError::Invalid(format!(
-            "a turn of {timeout} ms: it must have 1 to {BATCH_DURATION_MS_MAX} (7 days)"
+            "invalid time limit of {timeout} for a minion to claim its slot in the batch; specify \
+             a --ttl between 1 ms and 7 days"
         )));
     }
 
@@ -321,8 +324,8 @@ pub(super) fn set_paused(
     let open_job = require_open_job(tx, jid)?;
     if open_job.batch.is_none() {
         return Err(CommandError::Conflict(format!(
-            "the job {jid} went to all of its minions at once, so there is nothing to hold back; \
-             `saltern job kill {jid}` ends it"
+            "cannot pause or resume job {jid}: it was not started with --batch; to stop it, run \
+             `saltern job kill {jid}`"
         ))
         .into());
     }
@@ -330,7 +333,8 @@ pub(super) fn set_paused(
     // The job is still open, but has been stopped, for example by a kill.
     if open_job.status.end_reason.is_some() {
         return Err(CommandError::Conflict(format!(
-            "the job {jid} goes to no further minion: it was ended"
+            "cannot pause or resume job {jid}: it was stopped, and is not sent to any more \
+             minions"
         ))
         .into());
     }
@@ -397,10 +401,11 @@ fn require_open_job<'a>(
     if !tx.index.open.contains_key(&jid) {
         return Err(match job::involvement_of(tx, jid, Ordinal(0))? {
             Involvement::NoJob => CommandError::NotFound(format!(
-                "there is no job {jid}: it was never opened, or its record has been purged"
+                "job {jid} not found: it never existed, or its record has been purged; see \
+                 `saltern job list`"
             )),
             Involvement::Untargeted | Involvement::Outstanding | Involvement::Settled => {
-                CommandError::Conflict(format!("the job {jid} has ended on every minion"))
+                CommandError::Conflict(format!("job {jid} has already finished on every minion"))
             }
         }
         .into());
@@ -409,7 +414,7 @@ fn require_open_job<'a>(
     tx.index
         .open
         .get(&jid)
-        .ok_or_else(|| CommandError::NotFound(format!("there is no job {jid}")).into())
+        .ok_or_else(|| CommandError::NotFound(format!("job {jid} not found; see `saltern job list`")).into())
 }
 
 /// Marks a minion as expired because it did not accept a batched job in time.

@@ -40,7 +40,7 @@ pub(super) fn apply(
         EnrolmentCommand::Revoke(id) => {
             let not_found = || {
                 format!(
-                    "there is no enrolment {id}: `saltern enrolment list` shows those there are"
+                    "enrolment {id} not found; see `saltern enrolment list`"
                 )
             };
             delete_enrolment(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
@@ -107,27 +107,27 @@ fn add_enrolments(tx: &mut Transaction<'_>, request: &EnrolmentRequest) -> Resul
     // Each row is a description, a value and a maximum. The value must be from 1 to the maximum. An
     // absent option counts as 1, so that it passes.
     let bounds = [
-        ("secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
+        ("number of secrets", keys.len() as u64, SECRETS_PER_REQUEST_MAX as u64),
         (
-            "secrets with those before it",
+            "total number of secrets in all enrolments",
             (table::all(&tx.overlay)?.len() + keys.len()) as u64,
             ENROLMENTS_MAX as u64,
         ),
-        ("bytes in its glob of minions", minions.len() as u64, MINION_ID_BYTES_MAX as u64),
+        ("length of the minion glob in bytes", minions.len() as u64, MINION_ID_BYTES_MAX as u64),
         (
-            "bytes in its grain's name",
+            "length of the grain name in bytes",
             grain.as_ref().map_or(1, String::len) as u64,
             NAME_BYTES_MAX as u64,
         ),
-        ("uses", uses.unwrap_or(1).into(), u32::MAX.into()),
-        ("ms to live", ttl_ms.unwrap_or(1), TTL_MS_MAX),
+        ("number of uses", uses.unwrap_or(1).into(), u32::MAX.into()),
+        ("lifetime in milliseconds", ttl_ms.unwrap_or(1), TTL_MS_MAX),
     ];
 
     if let Some((what, count, max)) =
         bounds.into_iter().find(|(_, count, max)| !(1..=*max).contains(count))
     {
         return Err(CommandError::Invalid(format!(
-            "the enrolment has {count} {what}: give it 1 to {max}"
+            "invalid enrolment: the {what} is {count}, but must be 1 to {max}"
         ))
         .into());
     }
@@ -170,7 +170,8 @@ fn redeem(
         candidate.filter(|(enrolment, key)| enrolment.admits(minion, key, proof, tx.time))
     else {
         return Err(CommandError::Token(format!(
-            "{minion} has no pending key that this secret lets in"
+            "cannot enrol minion {minion} automatically: it has no pending key, or its enrolment \
+             token or grain is not valid for it; see `saltern enrolment list`"
         ))
         .into());
     };

@@ -143,8 +143,8 @@ pub(super) fn require_usable(index: &Index, revisions: &Revisions) -> Result<(),
                 .is_some_and(|row| row.revisions.iter().any(|revision| revision.commit == *commit))
             {
                 return Err(CommandError::NotFound(format!(
-                    "the revision {} of {tree}/{name} is no longer usable: \
-                     start again from the current one",
+                    "revision {} of {tree}/{name} is too old to be used; run the command or make \
+                     the plan again with the current revision",
                     commit.short()
                 )));
             }
@@ -245,12 +245,12 @@ fn require_unchanged(
     }
 
     let happened = match row.current() {
-        Some(current) => format!("{} moved it to {}", current.by, current.commit.short()),
+        Some(current) => format!("{} changed it to revision {}", current.by, current.commit.short()),
         None => "it was removed".to_owned(),
     };
     Err(CommandError::Conflict(format!(
-        "another change of {tree}/{name} came first ({happened}), and yours was not made: \
-         look at that one, then push again"
+        "environment {tree}/{name} was changed at the same time ({happened}), so your change was \
+         not made; review `saltern files log`, then push again"
     )))
 }
 
@@ -266,8 +266,8 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
 
     if !(1..=SOURCES_MAX).contains(&sources.len()) || sources.iter().any(too_long) {
         return Err(CommandError::Invalid(format!(
-            "{tree}/{environment} would have {} sources: give it 1 to {SOURCES_MAX}, \
-             with names of at most {SOURCE_NAME_BYTES_MAX} bytes",
+            "invalid sources for environment {tree}/{environment}: it would have {}, but needs 1 \
+             to {SOURCES_MAX}, each with a name of at most {SOURCE_NAME_BYTES_MAX} bytes",
             sources.len()
         )));
     }
@@ -276,8 +276,8 @@ fn check_limits(index: &Index, advance: &Advance) -> Result<(), CommandError> {
         index.environments.values().filter(|row| row.tree == *tree && !row.removed).count();
     if advance.previous.is_none() && present >= ENVIRONMENTS_MAX {
         return Err(CommandError::Conflict(format!(
-            "there are {ENVIRONMENTS_MAX} environments of {tree}, which is the limit: \
-             remove one before you add {environment}"
+            "cannot add environment {environment}: the {tree} tree has reached the limit of \
+             {ENVIRONMENTS_MAX} environments; remove one with `saltern files remove`"
         )));
     }
 
@@ -303,8 +303,9 @@ fn check_share(
     let free = (ENVIRONMENTS_MAX - ENVIRONMENTS_RESERVED).saturating_sub(present().count());
     if free == 0 {
         return Err(CommandError::Conflict(format!(
-            "only an admin may add the last {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} \
-             environments of {tree}: remove one before you add {environment}"
+            "cannot add environment {environment}: only an admin is allowed to add the last \
+             {ENVIRONMENTS_RESERVED} of the {ENVIRONMENTS_MAX} environments of the {tree} tree; \
+             remove one with `saltern files remove`"
         )));
     }
 
@@ -313,8 +314,9 @@ fn check_share(
     let owned = present().filter(|row| row.creator.as_ref() == Some(name)).count();
     if owned >= free {
         return Err(CommandError::Conflict(format!(
-            "token {name:?} has added {owned} environments of {tree}, \
-             which is its share while {free} are free: remove one before you add {environment}"
+            "cannot add environment {environment}: token {name:?} has used up its quota of \
+             environments in the {tree} tree ({owned} added, {free} left for others); remove one \
+             with `saltern files remove`"
         )));
     }
 
@@ -333,19 +335,19 @@ fn check_holders(
 ) -> Result<(), ApplyError> {
     let refuse = |cause: String| {
         CommandError::Limit(format!(
-            "the revision {} was not made current, because {cause}: push again",
+            "revision {} was not published, because {cause}; push again",
             commit.short()
         ))
     };
 
     if tx.time > held_until {
-        return Err(refuse("it reached the log too late".into()).into());
+        return Err(refuse("the cluster took too long to commit it".into()).into());
     }
 
     for holder in holders {
         if !master::is_known(&tx.overlay, *holder)? {
             return Err(
-                refuse(format!("master {holder}, which had a copy, left the cluster")).into()
+                refuse(format!("master {holder}, which stored a copy, has left the cluster")).into()
             );
         }
     }

@@ -45,7 +45,8 @@ pub(super) fn apply(
     let next = masters::verify_master_list(master_list, &ca.public_key, cluster)?;
     if next.generation <= current.generation {
         return Err(CommandError::Conflict(format!(
-            "the master list has generation {}, it must be above {}",
+            "cannot restore or recover the cluster: the new master list has generation {}, which \
+             must be above the current {}; this is a bug",
             next.generation, current.generation
         ))
         .into());
@@ -53,7 +54,8 @@ pub(super) fn apply(
 
     if cluster != ca.cluster && !next.succeeds.contains(&ca.cluster) {
         return Err(CommandError::Invalid(format!(
-            "the master list does not say that it succeeds {}",
+            "cannot restore or recover the cluster: the new master list does not name cluster {} \
+             as its predecessor; this is a bug",
             ca.cluster
         ))
         .into());
@@ -61,7 +63,8 @@ pub(super) fn apply(
 
     let [first_master] = next.masters.as_slice() else {
         return Err(CommandError::Invalid(format!(
-            "the master list has {} masters, not one",
+            "cannot restore or recover the cluster: the new master list has {} masters instead of \
+             one; this is a bug",
             next.masters.len()
         ))
         .into());

@@ -53,7 +53,7 @@ pub(super) fn open(
     // Minions wait for a batch slot only if the signed job is marked as batched.
     if decoded_job.batched != batch_policy.is_some() {
         let message = format!(
-            "the job {} must be marked as batched exactly if it is opened in a batch",
+            "the batch flag of job {} contradicts its batch settings; this is a bug",
             decoded_job.jid
         );
         return Err(CommandError::Invalid(message).into());
@@ -62,8 +62,8 @@ pub(super) fn open(
     // Only a deployment (a job that applies states and waits for offline minions) has a scope.
     let scope = deployment_scope(&decoded_job.invocation());
     if scope.is_some() && batch_policy.is_some() {
-        let message = "a deployment takes no batch, whose places absent minions would keep: \
-                       apply a plan in batches";
+        let message = "a deployment cannot run in batches, because offline minions would block \
+                       the slots; use `saltern plan`, then `saltern apply --batch`";
         return Err(CommandError::Invalid(message.into()).into());
     }
 
@@ -83,14 +83,15 @@ pub(super) fn open(
         CommandError::Limit(match full {
             FairLimitError::AllTaken => {
                 format!(
-                    "{max} jobs are open, which is the setting open_jobs_max; \
-                     wait for some of them to end"
+                    "the cluster has reached its limit of open jobs (open_jobs_max is {max}); \
+                     wait for jobs to finish, or find them with `saltern job active` and kill \
+                     some"
                 )
             }
             FairLimitError::ShareExhausted(own) => format!(
-                "{own} jobs of this token are open, and no more places than that are left for all \
-                 others (the setting open_jobs_max is {max}); \
-                 wait for some of them to end, or end some"
+                "this token has used up its quota of open jobs ({own} open; the rest of \
+                 open_jobs_max, {max}, is reserved for other users); wait for its jobs to finish, \
+                 or stop some with `saltern job kill`"
             ),
         })
     })?;
@@ -159,7 +160,8 @@ pub(super) fn open(
 fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyError> {
     if job.len() > JOB_BYTES_MAX {
         return Err(CommandError::Limit(format!(
-            "the job has {} bytes, the limit is {JOB_BYTES_MAX}",
+            "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass smaller \
+             arguments",
             job.len()
         ))
         .into());
@@ -167,12 +169,12 @@ fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyErr
 
     let decoded_job = job
         .decode_unverified()
-        .map_err(|error| CommandError::Invalid(format!("the job cannot be read: {error}")))?;
+        .map_err(|error| CommandError::Invalid(format!("cannot decode the submitted job: {error}; this is a bug")))?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != decoded_job.cluster
     {
         return Err(CommandError::Invalid(format!(
-            "the job {} belongs to the cluster {}, this is {}",
+            "job {} was created for cluster {}, but this is cluster {}; submit it again",
             decoded_job.jid, decoded_job.cluster, ca.cluster
         ))
         .into());
@@ -182,8 +184,8 @@ fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyErr
     let is_bootstrapped = tx.index.ca.is_some();
     if is_bootstrapped && !master::is_known(&tx.overlay, decoded_job.master)? {
         return Err(CommandError::Limit(format!(
-            "the master {}, which took the job {}, is not one of the cluster (any more): \
-             ask another one",
+            "master {}, which received job {}, is not a member of the cluster; submit the job to \
+             another master",
             decoded_job.master, decoded_job.jid
         ))
         .into());
@@ -191,7 +193,7 @@ fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyErr
 
     if decoded_job.function.is_empty() || decoded_job.function.len() > FUNCTION_NAME_BYTES_MAX {
         return Err(CommandError::Invalid(format!(
-            "the function's name has {} bytes, it must have 1 to {FUNCTION_NAME_BYTES_MAX}",
+            "invalid function name: it has {} bytes, but must have 1 to {FUNCTION_NAME_BYTES_MAX}",
             decoded_job.function.len()
         ))
         .into());
@@ -201,7 +203,7 @@ fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyErr
         || job::get(&tx.overlay, decoded_job.jid)?.is_some()
     {
         return Err(CommandError::Conflict(format!(
-            "there is a job {} already; submit it again",
+            "a job with id {} already exists; submit the job again to get a new id",
             decoded_job.jid
         ))
         .into());

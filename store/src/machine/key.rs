@@ -118,14 +118,14 @@ pub(crate) fn check_pending(index: &Index, source: Option<&String>) -> Result<()
         CommandError::Limit(match full {
             FairLimitError::AllTaken => {
                 format!(
-                    "{max} keys are pending, which is the setting pending_keys_max; \
-                     accept, reject or delete some"
+                    "the cluster has reached its limit of pending minion keys (pending_keys_max \
+                     is {max}); accept, reject or delete some with `saltern key`"
                 )
             }
             FairLimitError::ShareExhausted(own) => format!(
-                "{own} keys from the same address are pending, \
-                 and no more places than that are left for all others (the setting \
-                 pending_keys_max is {max}); accept, reject or delete some"
+                "this address has used up its quota of pending minion keys ({own} pending; the \
+                 rest of pending_keys_max, {max}, is reserved for other addresses); accept, \
+                 reject or delete some with `saltern key`"
             ),
         })
     })
@@ -141,7 +141,8 @@ fn deny(tx: &mut Transaction<'_>, mut record: KeyRecord) -> Result<Option<KeyRec
 
     if existing.len() >= DENIED_KEYS_PER_ID_MAX {
         return Err(CommandError::Limit(format!(
-            "{} keys are denied for {} already; delete some of them",
+            "the limit of {} denied keys is reached for minion {}; delete some with `saltern key \
+             delete`",
             existing.len(),
             record.minion
         ))
@@ -337,7 +338,7 @@ fn assign_ordinal(tx: &mut Transaction<'_>, minion: &MinionId) -> Result<Ordinal
     // either.
     let next = tx.index.next_ordinal.checked_add(1);
     tx.index.next_ordinal =
-        next.ok_or_else(|| StoreError::corrupt("the counter next_ordinal", "it is used up"))?;
+        next.ok_or_else(|| StoreError::corrupt("the stored counter of minion numbers", "it has reached its maximum value"))?;
     meta::put_number(&mut tx.overlay, meta::NEXT_ORDINAL, u64::from(tx.index.next_ordinal));
     minion::put(&mut tx.overlay, ordinal, &MinionRow { minion: minion.clone(), numbered: tx.time });
     tx.index.names.insert(ordinal, minion.clone());

@@ -23,7 +23,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, level: u32) -> Result<Reply, Apply
 ///
 /// Fails if this build does not support `level`.
 pub(super) fn raise(tx: &mut Transaction<'_>, level: u32) -> Result<(), StoreError> {
-    require_known(&format!("log entry {}", tx.log_index), level)?;
+    require_known(&format!("Raft log entry {}", tx.log_index), level)?;
     if level > tx.index.level {
         tx.index.level = level;
         meta::put_number(&mut tx.overlay, meta::LEVEL, level.into());

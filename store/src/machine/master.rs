@@ -7,6 +7,7 @@
 //! Master ids are never reused. A joining master that repeats its request gets the same id, until
 //! it has caught up and is serving. After that, no join request can change anything about it.
 
+use saltern_wire::time::human_millis;
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, MasterCommand, Reply};
 use crate::error::StoreError;
@@ -112,7 +113,8 @@ fn bootstrap(
 ) -> Result<(), ApplyError> {
     if let Some(existing) = &tx.index.ca {
         return Err(CommandError::Conflict(format!(
-            "this cluster was bootstrapped already, its id is {}",
+            "this cluster is already initialised, with id {}; to add a master, use \
+             `saltern-master join`",
             existing.cluster
         ))
         .into());
@@ -121,7 +123,8 @@ fn bootstrap(
     let listed = verify_master_list(master_list, &row.public_key, row.cluster)?;
     let [first_master] = listed.masters.as_slice() else {
         return Err(CommandError::Invalid(format!(
-            "the first master list has {} masters, not one",
+            "cannot initialise the cluster: the first master list has {} masters instead of one; \
+             this is a bug",
             listed.masters.len()
         ))
         .into());
@@ -129,7 +132,8 @@ fn bootstrap(
 
     if first_master.id != FIRST_MASTER {
         return Err(CommandError::Invalid(format!(
-            "the first master has the id {}, not {FIRST_MASTER}",
+            "cannot initialise the cluster: the first master has id {} instead of {FIRST_MASTER}; \
+             this is a bug",
             first_master.id
         ))
         .into());
@@ -163,7 +167,7 @@ pub(super) fn verify_master_list(
 ) -> Result<MasterList, CommandError> {
     let listed = master_list
         .verify(ca)
-        .map_err(|error| CommandError::Invalid(format!("the master list: {error}")))?
+        .map_err(|error| CommandError::Invalid(format!("cannot verify the new master list: {error}")))?
         .into_inner();
     validate_master_list(&listed, cluster)?;
     Ok(listed)
@@ -174,7 +178,7 @@ pub(super) fn verify_master_list(
 fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), CommandError> {
     if listed.cluster != cluster {
         return Err(CommandError::Invalid(format!(
-            "the master list belongs to the cluster {}, this is {cluster}",
+            "the new master list belongs to cluster {}, but this is cluster {cluster}",
             listed.cluster
         )));
     }
@@ -182,7 +186,7 @@ fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), C
     let max = MASTERS_MAX;
     if listed.masters.is_empty() || listed.masters.len() > max {
         return Err(CommandError::Limit(format!(
-            "the master list has {} masters, it must have 1 to {max}",
+            "the cluster would have {} masters, but must have 1 to {max}",
             listed.masters.len()
         )));
     }
@@ -191,7 +195,7 @@ fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), C
     let names: BTreeSet<_> = listed.masters.iter().map(|master| master.name.as_str()).collect();
     if ids.len() < listed.masters.len() || names.len() < listed.masters.len() {
         return Err(CommandError::Invalid(
-            "the master list has two masters of one id or one name".into(),
+            "invalid master list: two masters have the same id or name".into(),
         ));
     }
 
@@ -199,7 +203,7 @@ fn validate_master_list(listed: &MasterList, cluster: ClusterId) -> Result<(), C
 }
 
 pub(super) fn not_bootstrapped() -> CommandError {
-    CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into())
+    CommandError::NotFound("the cluster is not initialised yet; run `saltern-master init`".into())
 }
 
 /// Stores a new join token by the hash of its secret, and schedules its expiry.
@@ -214,21 +218,23 @@ fn create_join_token(
 ) -> Result<Reply, ApplyError> {
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
         return Err(CommandError::Invalid(format!(
-            "a token for {uses} uses and {ttl_ms} ms: it needs at least one use and 1 to \
-             {TOKEN_TTL_MS_MAX} ms"
+            "invalid join token request (uses: {uses}, lifetime: {}); specify at least one use, \
+             and a lifetime between 1 ms and {}", human_millis(ttl_ms), human_millis(TOKEN_TTL_MS_MAX)
         ))
         .into());
     }
 
     if master::token(&tx.overlay, secret_hash)?.is_some() {
         return Err(
-            CommandError::Conflict("this token was made before; make another one".into()).into()
+            CommandError::Conflict("this join token already exists; create another with `saltern \
+                                 cluster join-token`".into()).into()
         );
     }
 
     if master::count_tokens(&tx.overlay, TOKENS_MAX)? >= TOKENS_MAX {
         return Err(CommandError::Limit(format!(
-            "{TOKENS_MAX} join tokens are waiting; let some of them end"
+            "the cluster has reached the limit of {TOKENS_MAX} unused join tokens; use one of \
+             them, or wait until some expire"
         ))
         .into());
     }
@@ -263,12 +269,12 @@ fn join(
 
     // Check that the token exists and has not expired.
     let refuse = |cause: &str| {
-        CommandError::Token(format!("{cause}; make a new one with `saltern cluster join-token`"))
+        CommandError::Token(format!("{cause}; create a new one with `saltern cluster join-token`"))
     };
     let token = master::token(&tx.overlay, secret_hash)?
         .ok_or_else(|| refuse("the join token is unknown or used up"))?;
     if token.expires <= tx.time {
-        return Err(refuse(&format!("the join token ended at {}", token.expires)).into());
+        return Err(refuse(&format!("the join token expired at {}", token.expires)).into());
     }
 
     // A master that was just removed can still derive every join token from the secret that all
@@ -276,7 +282,8 @@ fn join(
     // accepted in the meantime.
     let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
-        return Err(refuse("the state secret is being changed, which ends every join token").into());
+        return Err(refuse("the cluster encryption key is being rotated, which invalidates every \
+                           join token").into());
     }
 
     // Abandoned joins with the same name or key are deleted. Any other clash is a conflict.
@@ -291,8 +298,9 @@ fn join(
             || (!is_same_master(row) && tx.time.since(row.joined) < NAME_RESERVATION)
         {
             return Err(CommandError::Conflict(format!(
-                "the name {name:?} or the key belongs to the master {id}; \
-                 if that one never came, remove it"
+                "the name {name:?} or this master's key is already used by master {id}; choose \
+                 another name or, if that master is gone or never finished joining, remove it \
+                 with `saltern cluster remove`"
             ))
             .into());
         }
@@ -322,9 +330,9 @@ fn join(
 fn reply_to_repeated_join(tx: &Transaction<'_>, master: MasterId) -> Result<Reply, ApplyError> {
     if is_serving(tx.index.master_list.as_ref(), master) {
         return Err(CommandError::Conflict(format!(
-            "the master {master} has joined and serves: what it was given stands in its data \
-             directory only; if that is lost, remove it with `saltern cluster remove` and join \
-             with an empty directory"
+            "master {master} has already joined the cluster and cannot join again; if its data \
+             directory is lost, remove it with `saltern cluster remove`, then join with an empty \
+             data directory"
         ))
         .into());
     }
@@ -367,7 +375,8 @@ fn rejoin(
     let listed_ids = listed_master_ids(tx)?;
     if !listed_ids.contains(&old_id) {
         let cause = format!(
-            "the master {old_id} is not in the master list (any more): join again with a token"
+            "cannot rejoin: master {old_id} is not a member of the cluster; use `saltern-master \
+             join` with a token from `saltern cluster join-token`"
         );
         return Err(CommandError::NotFound(cause).into());
     }
@@ -381,8 +390,9 @@ fn rejoin(
         let is_reserved = listed_ids.contains(id) || tx.time.since(row.joined) < NAME_RESERVATION;
         if clashes && is_reserved && !is_earlier_attempt {
             return Err(CommandError::Conflict(format!(
-                "the name {name:?} or the key belongs to the master {id}; \
-                 if that one never came, remove it"
+                "the name {name:?} or this master's key is already used by master {id}; if that \
+                 master is gone or never finished joining, remove it with `saltern cluster \
+                 remove`"
             ))
             .into());
         }
@@ -410,7 +420,7 @@ fn rejoin(
 fn check_name(name: &str) -> Result<(), CommandError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return Err(CommandError::Invalid(format!(
-            "the name {name:?} must have 1 to {NAME_BYTES_MAX} bytes"
+            "invalid master name {name:?}; use a name of 1 to {NAME_BYTES_MAX} bytes"
         )));
     }
     Ok(())
@@ -463,7 +473,8 @@ fn plan_master_list(tx: &mut Transaction<'_>, next: &MasterList) -> Result<Reply
     match meta::plan(&tx.overlay)? {
         Some(planned) if planned.version > current.version && planned != *next => {
             let cause = format!(
-                "another master list of version {} waits to be signed; build it anew",
+                "another change to the master list (version {}) is waiting to be signed; try \
+                 again",
                 planned.version
             );
             Err(CommandError::Conflict(cause).into())
@@ -484,7 +495,8 @@ fn require_successor(
 ) -> Result<(), CommandError> {
     if (next.generation, next.version) != (current.generation, current.version + 1) {
         return Err(CommandError::Conflict(format!(
-            "the master list has generation {} and version {}, expected {} and {}; build it anew",
+            "the master list was changed at the same time: the proposed list is version {}.{}, \
+             but the next must be {}.{}; try again",
             next.generation,
             next.version,
             current.generation,
@@ -497,7 +509,8 @@ fn require_successor(
     let is_known = |id: MasterId| rows.iter().any(|(known, _)| *known == id);
     if let Some(unknown) = next.masters.iter().find(|master| !is_known(master.id)) {
         return Err(CommandError::Invalid(format!(
-            "the id {} of the master {:?} was never given, or taken back",
+            "invalid master list: id {} of master {:?} was never assigned, or was withdrawn; join \
+             that master again",
             unknown.id, unknown.name
         )));
     }
@@ -523,7 +536,8 @@ fn require_same_identities(
             *known == id && row.public_key == record.public_key && row.name == record.name
         }) {
             let cause = format!(
-                "the master {id} joined with another key or name: remove it, and let it join again"
+                "master {id} joined with a different key or name; remove it with `saltern cluster \
+                 remove`, then join it again"
             );
             return Err(CommandError::Invalid(cause));
         }
@@ -533,8 +547,8 @@ fn require_same_identities(
             .is_none_or(|current_record| current_record.endpoints != record.endpoints);
         if endpoints_changed && let Some(host) = record.endpoints.reserved_host() {
             let cause = format!(
-                "{host} ends in .saltern, which masters call each other by: \
-                 `advertise` another name"
+                "invalid master address {host}: names ending in .saltern are reserved for \
+                 internal use; set `advertise` to another name"
             );
             return Err(CommandError::Invalid(cause));
         }
@@ -544,7 +558,8 @@ fn require_same_identities(
             .is_some_and(|current_record| current_record.state != MasterState::Joining);
         if is_serving_now && (endpoints_changed || record.state == MasterState::Joining) {
             let cause = format!(
-                "the master {id} serves, and neither moves nor joins anew: remove it first"
+                "master {id} is an active member, so it cannot change its address or join again; \
+                 remove it with `saltern cluster remove` first"
             );
             return Err(CommandError::Invalid(cause));
         }
@@ -555,7 +570,8 @@ fn require_same_identities(
         next.retired.iter().any(|retired| current.signer(retired.id) != Some(&retired.public_key));
     if invents_retired_master || next.succeeds != current.succeeds {
         let cause = format!(
-            "the master list {} names former masters or clusters that were none; build it anew",
+            "the proposed master list (version {}) names former masters or clusters that the \
+             current list does not know; try again",
             next.version
         );
         return Err(CommandError::Invalid(cause));
@@ -610,12 +626,12 @@ fn replace_master_list(
 ///
 /// Fails with [`StoreError::Corrupt`] if there is none or it cannot be decoded.
 pub(super) fn current_master_list(tx: &Transaction<'_>) -> Result<MasterList, StoreError> {
-    let corrupt = |cause: String| StoreError::corrupt("the master list", cause);
+    let corrupt = |cause: String| StoreError::corrupt("the stored master list", cause);
     let signed = tx
         .index
         .master_list
         .as_ref()
-        .ok_or_else(|| corrupt("there is none in a bootstrapped cluster".into()))?;
+        .ok_or_else(|| corrupt("it is missing, although the cluster is initialised".into()))?;
     signed.decode_unverified().map_err(|error| corrupt(error.to_string()))
 }
 

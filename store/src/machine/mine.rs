@@ -65,7 +65,8 @@ fn report(
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
             return Err(
-                CommandError::Invalid(format!("{name:?} is no name of a mine function")).into()
+                CommandError::Invalid(format!("invalid mine function name {name:?}; use 1 to \
+                                 {FUNCTION_NAME_BYTES_MAX} bytes without NUL characters")).into()
             );
         }
 
@@ -91,8 +92,8 @@ fn report(
         let len = row.len();
         if len > MINE_VALUE_BYTES_MAX + 256 {
             return Err(CommandError::Limit(format!(
-                "the mine value {name:?} of {minion} has {len} bytes, \
-                 the limit is {MINE_VALUE_BYTES_MAX}"
+                "mine value {name:?} of minion {minion} has {len} bytes, which exceeds the limit \
+                 of {MINE_VALUE_BYTES_MAX}; make the function return less data"
             ))
             .into());
         }
@@ -104,7 +105,8 @@ fn report(
         && mine::count(&tx.overlay, *ordinal, FUNCTIONS_MAX)? + new_functions.len() > FUNCTIONS_MAX
     {
         return Err(CommandError::Limit(format!(
-            "{minion} has {FUNCTIONS_MAX} mine functions, which is the limit"
+            "minion {minion} would exceed the limit of {FUNCTIONS_MAX} mine functions; remove \
+             some from its mine_functions"
         ))
         .into());
     }
@@ -132,6 +134,7 @@ fn require_accepted_minion(
 ) -> Result<MinionId, CommandError> {
     let name = tx.minion_id(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
     name.ok_or_else(|| {
-        CommandError::NotFound(format!("no accepted minion has the number {ordinal}"))
+        CommandError::NotFound(format!("cannot store mine data: the minion with internal number \
+                                 {ordinal} no longer has an accepted key"))
     })
 }

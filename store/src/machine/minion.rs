@@ -65,7 +65,8 @@ pub(super) fn apply(
     // The row is a little larger than the grains alone, so allow some bytes above the limit.
     if len > FACTS_BYTES_MAX + 1024 {
         return Err(CommandError::Limit(format!(
-            "the grains of {minion} have {len} bytes, the limit is {FACTS_BYTES_MAX}"
+            "the grains of minion {minion} have {len} bytes, which exceeds the limit of \
+             {FACTS_BYTES_MAX}; remove large custom grains"
         ))
         .into());
     }

@@ -73,7 +73,7 @@ fn change_labels(
     let key = tx.index.keys.get(minion).filter(|key| key.state == KeyState::Accepted);
     let Some(ordinal) = key.and_then(|key| key.ordinal) else {
         return Err(CommandError::NotFound(format!(
-            "{minion} has no accepted key; accept it first"
+            "minion {minion} has no accepted key; accept it with `saltern key accept {minion}`"
         ))
         .into());
     };
@@ -89,10 +89,10 @@ fn change_labels(
 
 /// Returns the pillar secret `name`. Fails if the name is invalid or there is no such secret.
 fn require_secret(tx: &Transaction<'_>, name: &str) -> Result<SealedSecret, ApplyError> {
-    check_word("name of a secret", name).map_err(invalid)?;
+    check_word("secret name", name).map_err(invalid)?;
     let missing = || {
         CommandError::NotFound(format!(
-            "there is no secret {name}: `saltern secret list` shows those there are"
+            "secret {name} not found; see `saltern secret list`"
         ))
     };
     Ok(pillar::secret(&tx.overlay, name)?.ok_or_else(missing)?)
@@ -109,12 +109,13 @@ fn with_value(
     value: &SealedValue,
     actor: Option<&Actor>,
 ) -> Result<SealedSecret, ApplyError> {
-    check_word("name of a secret", name).map_err(invalid)?;
+    check_word("secret name", name).map_err(invalid)?;
 
     // Reject a value encrypted under an earlier state secret, which a removed master may know.
     if value.epoch != meta::secrets(&tx.overlay)?.epoch {
         return Err(CommandError::Conflict(format!(
-            "the state secret has just changed: set {name} again"
+            "secret {name} was not stored, because the cluster encryption key was rotated at the \
+             same time; set the secret again"
         ))
         .into());
     }
@@ -124,7 +125,8 @@ fn with_value(
         None if pillar::secrets(&tx.overlay)?.len() < SECRETS_MAX => SecretReaders::default(),
         None => {
             return Err(CommandError::Limit(format!(
-                "there are {SECRETS_MAX} secrets: delete unused ones"
+                "the cluster has reached the limit of {SECRETS_MAX} secrets; delete unused ones \
+                 with `saltern secret delete`"
             ))
             .into());
         }

@@ -113,12 +113,12 @@ fn is_refusal(parts: u16, body: &[u8]) -> bool {
 /// valid.
 fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
     if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
-        return Some(format!("part {} of {} is not a part", part.part, part.parts));
+        return Some(format!("invalid part number {} of {}, which is a bug in the minion", part.part, part.parts));
     }
 
     if part.body.len() > RETURN_PART_BYTES_MAX {
         return Some(format!(
-            "a part has {} bytes, the limit is {RETURN_PART_BYTES_MAX}",
+            "one part has {} bytes, which exceeds the limit of {RETURN_PART_BYTES_MAX}",
             part.body.len()
         ));
     }
@@ -129,7 +129,8 @@ fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
 fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
     let reason =
-        || format!("it has {bytes} bytes or more, the setting return_bytes_max allows {max}");
+        || format!("it has at least {bytes} bytes, which exceeds the limit of {max}; return less \
+                    data, or raise the setting return_bytes_max");
     (bytes > max).then(reason)
 }
 
@@ -137,7 +138,7 @@ fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
 /// `digest`, cannot be decoded or are nested too deeply.
 fn decode_outcome(bytes: &[u8], digest: &[u8; 32]) -> Result<Outcome, String> {
     if blake3::hash(bytes).as_bytes() != digest {
-        return Err("its bytes do not fit its digest".into());
+        return Err("its checksum does not match its content".into());
     }
     let outcome: Outcome = saltern_wire::decode(bytes).map_err(|error| error.to_string())?;
     check_return_depth(&outcome.value).map_err(|error| error.to_string())?;
@@ -274,7 +275,7 @@ fn unusable_return_outcome(reason: &str) -> Outcome {
         kind: OutcomeKind::Finished,
         success: false,
         retcode: 1,
-        value: Value::String(format!("the minion's return cannot be used: {reason}")),
+        value: Value::String(format!("the cluster cannot store this minion's return: {reason}")),
         duration_ms: 0,
     }
 }

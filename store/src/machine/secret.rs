@@ -76,7 +76,8 @@ fn commit_to_next_secret(
     let epoch = drawn.epoch;
     if epoch != secrets.epoch + 1 || epoch > secrets.wanted {
         let cause = format!(
-            "the state secret {} is in force, and {epoch} is not wanted as its successor",
+            "cannot rotate the cluster encryption key: the current version is {}, and version \
+             {epoch} was not requested as the next one",
             secrets.epoch
         );
         return Err(CommandError::Conflict(cause).into());
@@ -85,14 +86,15 @@ fn commit_to_next_secret(
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
         let len = drawn.secret_check.len();
         let cause =
-            format!("the check of a state secret has 1 to {CHECK_BYTES_MAX} bytes, this one {len}");
+            format!("invalid new cluster encryption key: its check value has {len} bytes instead \
+                     of 1 to {CHECK_BYTES_MAX}; this is a bug");
         return Err(CommandError::Invalid(cause).into());
     }
 
     if !drawn.is_signed_for(&super::master::current_master_list(tx)?) {
         let cause = format!(
-            "the state secret {epoch} is not signed by a master of the current master list: \
-             draw it again"
+            "version {epoch} of the cluster encryption key is not signed by a current master; a \
+             new key must be generated"
         );
         return Err(CommandError::Conflict(cause).into());
     }
@@ -116,7 +118,8 @@ fn rotate(
         secrets.drawn.filter(|drawn| drawn.epoch == epoch && drawn.secret_check == secret_check)
     else {
         let cause = format!(
-            "this state secret {epoch} is not the one that the log has committed to: draw it again"
+            "version {epoch} of the cluster encryption key is not the key that was announced to \
+             the cluster; a new key must be generated"
         );
         return Err(CommandError::Conflict(cause).into());
     };
@@ -164,7 +167,7 @@ pub(super) fn set_sole_ca_holder(
 /// Returns the record of which masters hold the CA's key. Fails if there is no cluster yet.
 fn ca_custody(tx: &Transaction<'_>) -> Result<Custody, ApplyError> {
     let missing =
-        || CommandError::NotFound("there is no cluster yet; run `saltern-master init`".into());
+        || CommandError::NotFound("the cluster is not initialised yet; run `saltern-master init`".into());
     Ok(meta::ca_custody(&tx.overlay)?.ok_or_else(missing)?)
 }
 
@@ -188,7 +191,8 @@ fn begin_sharing(
         && distinct_dealers.iter().all(|dealer| custody.holders.contains(**dealer));
     if !dealers_are_holders || dealers.len() != usize::from(custody.holders.threshold) {
         let cause = format!(
-            "the CA's key is held by others now: {} of them deal it out",
+            "cannot redistribute the CA key among the masters: exactly {} of the masters that \
+             currently hold a part of it must take part",
             custody.holders.threshold
         );
         return Err(CommandError::Conflict(cause).into());
@@ -200,7 +204,8 @@ fn begin_sharing(
         && distinct_holders.iter().all(|holder| master_list.master(**holder).is_some());
     if !holders_are_listed || holders.is_empty() {
         return Err(CommandError::Invalid(
-            "the CA's key is held by masters of the master list only, each once".into(),
+            "cannot redistribute the CA key among the masters: every recipient must be a member \
+             of the cluster, and be listed only once".into(),
         )
         .into());
     }
@@ -215,15 +220,17 @@ fn begin_sharing(
         custody.holders.shares.iter().filter(|(holder, _)| is_voter(*holder)).count();
     if usize::from(*threshold) <= voting_holders / 2 {
         let cause = format!(
-            "{threshold} masters would sign with the CA's key while the master list lists \
-             {voting_holders} of its holders as voters: remove or demote masters first"
+            "cannot redistribute the CA key: a signing threshold of {threshold} is not a majority \
+             of the {voting_holders} voters that hold a part of it; remove or demote masters \
+             first"
         );
         return Err(CommandError::Conflict(cause).into());
     }
 
     if *number != custody.next_number() {
         let cause = format!(
-            "the next sharing of the CA's key has the number {}, not {number}",
+            "cannot redistribute the CA key: the request is for round {number}, but the next \
+             round is {}",
             custody.next_number()
         );
         return Err(CommandError::Conflict(cause).into());
@@ -236,7 +243,8 @@ fn begin_sharing(
             .is_some_and(|commitment| commitment.matches_share(*dealer, &custody.holders, &sharing))
         {
             let cause =
-                format!("the sharing has no commitment that fits the share of the dealer {dealer}");
+                format!("cannot redistribute the CA key: the proof from master {dealer} is \
+                         missing or does not match that master's part of the key");
             return Err(CommandError::Invalid(cause).into());
         }
     }
@@ -258,7 +266,8 @@ fn record_accusation(
     let mut custody = ca_custody(tx)?;
     if !custody.holders.contains(accusation.dealer) {
         let cause = format!(
-            "master {} holds no share of the CA's key, so it has not dealt",
+            "ignored a report that master {} distributed an invalid part of the CA key, because \
+             that master holds no part of it",
             accusation.dealer
         );
         return Err(CommandError::Conflict(cause).into());
@@ -282,7 +291,8 @@ fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply
     let custody = ca_custody(tx)?;
     let Some(sharing) = custody.sharing.filter(|sharing| sharing.number == holders.number) else {
         let cause = format!(
-            "the sharing {} of the CA's key is over, or was replaced by another one",
+            "round {} of redistributing the CA key among the masters has already finished, or was \
+             replaced by a newer round",
             holders.number
         );
         return Err(CommandError::Conflict(cause).into());
@@ -309,7 +319,8 @@ fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply
         || !match_commitments()
     {
         return Err(CommandError::Invalid(
-            "these are not the shares of the CA's key that were to be dealt".into(),
+            "cannot finish redistributing the CA key: the reported parts of the key do not match \
+             the planned ones".into(),
         )
         .into());
     }

@@ -78,12 +78,12 @@ impl Manifest {
         let refuse = |cause: String| StoreError::Snapshot { id: String::new(), cause };
         if bytes.len() > MANIFEST_BYTES_MAX {
             return Err(refuse(format!(
-                "its manifest has {} bytes, the limit is {MANIFEST_BYTES_MAX}",
+                "its manifest has {} bytes, which exceeds the limit of {MANIFEST_BYTES_MAX}",
                 bytes.len()
             )));
         }
 
-        let body = match frame::open_named("a snapshot", bytes) {
+        let body = match frame::open_named("a Raft snapshot", bytes) {
             Ok(body) => body,
             Err(error @ StoreError::Newer(_)) => return Err(error),
             Err(error) => return Err(refuse(error.finding())),
@@ -105,12 +105,12 @@ impl Manifest {
         let refuse =
             |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
         if self.id != self.derive_id() {
-            return Err(refuse("its id does not follow from what it describes".into()));
+            return Err(refuse("its id does not match its manifest".into()));
         }
 
         if self.files.is_empty() || self.files.len() > FILES_MAX {
             return Err(refuse(format!(
-                "it has {} files, it must have 1 to {FILES_MAX}",
+                "its manifest lists {} files, but must list 1 to {FILES_MAX}",
                 self.files.len()
             )));
         }
@@ -125,13 +125,13 @@ impl Manifest {
                 || name.starts_with('.')
                 || !name.bytes().all(is_allowed)
             {
-                return Err(refuse(format!("{name:?} is no name for one of its files")));
+                return Err(refuse(format!("its manifest contains the invalid file name {name:?}")));
             }
         }
 
         let names: BTreeSet<_> = self.files.iter().map(|file| &file.name).collect();
         if names.len() < self.files.len() {
-            return Err(refuse("it names a file twice".into()));
+            return Err(refuse("its manifest lists a file twice".into()));
         }
 
         Ok(())
@@ -195,12 +195,12 @@ mod tests {
     fn unsafe_file_names_and_tampered_manifests_are_rejected() {
         for name in ["", "..", "../x", "a/b", ".hidden", "a\0b", &"x".repeat(65)] {
             let refused = Manifest::decode(&manifest(name).encode()).expect_err(name).to_string();
-            assert!(refused.contains("is no name for one of its files"), "{refused}");
+            assert!(refused.contains("contains the invalid file name"), "{refused}");
         }
 
         let renamed = Manifest { id: "../../etc".into(), ..manifest("CURRENT") };
         let refused = Manifest::decode(&renamed.encode()).expect_err("renamed").to_string();
-        assert!(refused.contains("its id does not follow from what it describes"), "{refused}");
+        assert!(refused.contains("its id does not match its manifest"), "{refused}");
 
         let mut corrupted = manifest("CURRENT").encode();
         corrupted[20] ^= 1;
@@ -217,8 +217,8 @@ mod tests {
 
         let duplicated = encode_with_files([one.files.clone(), one.files.clone()].concat());
         for (bytes, expected_message) in [
-            (encode_with_files(Vec::new()), "it has 0 files, it must have 1 to"),
-            (duplicated, "it names a file twice"),
+            (encode_with_files(Vec::new()), "its manifest lists 0 files, but must list 1 to"),
+            (duplicated, "its manifest lists a file twice"),
             (vec![0; MANIFEST_BYTES_MAX + 1], "its manifest has "),
         ] {
             let refused = Manifest::decode(&bytes).expect_err(expected_message).to_string();

@@ -260,7 +260,7 @@ impl Snapshots {
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
 
         let snapshot =
-            snapshot.ok_or_else(|| refuse("it is gone, a newer one took its place".into()))?;
+            snapshot.ok_or_else(|| refuse("it was replaced by a newer snapshot".into()))?;
         let entry = snapshot.manifest.files.iter().find(|entry| entry.name == file);
         let entry = entry.ok_or_else(|| refuse(format!("it has no file {file:?}")))?;
         if offset == 0 {
@@ -292,7 +292,7 @@ impl Snapshots {
         if !self.shared.retained.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
                 id: id.clone(),
-                cause: "it is gone, a newer one took its place".into(),
+                cause: "it was replaced by a newer snapshot".into(),
             });
         }
 
@@ -326,7 +326,7 @@ impl Snapshots {
         // complete.
         self.engine().remove(&snapshot_dir)?;
         fault_point!("snapshot.rename.before", cause => {
-            return Err(StoreError::Engine { doing: "naming a snapshot", path: snapshot_dir, cause });
+            return Err(StoreError::Engine { doing: "renaming a Raft snapshot", path: snapshot_dir, cause });
         });
         self.engine().rename(dir, &snapshot_dir)?;
         fault_point!("snapshot.rename.after");
@@ -393,10 +393,11 @@ impl Snapshots {
         for entry in &manifest.files {
             let len = self.engine().file_len(&self.path(&manifest.id).join(&entry.name))?;
             if len != Some(entry.len) {
-                let what = format!("the file {} of the snapshot {}", entry.name, manifest.id);
+                let found = len.map_or_else(|| "is missing".to_owned(), |len| format!("has {len}"));
+                let what = format!("file {} of Raft snapshot {}", entry.name, manifest.id);
                 return Err(StoreError::corrupt(
                     what,
-                    format!("it should have {} bytes, it has {len:?}", entry.len),
+                    format!("it should have {} bytes, but {found}", entry.len),
                 ));
             }
         }
@@ -422,8 +423,8 @@ pub(crate) fn id_of(name: &str) -> Option<&str> {
 fn load(engine: &dyn Engine, dir: &Path, id: &str, name: &str) -> Result<Manifest, StoreError> {
     let manifest = manifest::load(engine, &dir.join(name))?;
     if manifest.id != id {
-        let cause = format!("it says it is {}", manifest.id);
-        return Err(StoreError::corrupt(format!("the snapshot {id}"), cause));
+        let cause = format!("its manifest belongs to snapshot {}", manifest.id);
+        return Err(StoreError::corrupt(format!("Raft snapshot {id}"), cause));
     }
     Ok(manifest)
 }
@@ -453,13 +454,13 @@ fn check_file(
 ) -> Result<(), StoreError> {
     let path = dir.join(&entry.name);
     let corrupt = |cause: &str| {
-        StoreError::corrupt(format!("the file {} of the snapshot {id}", entry.name), cause)
+        StoreError::corrupt(format!("file {} of Raft snapshot {id}", entry.name), cause)
     };
     if engine.file_len(&path)?.is_none() {
         return Err(corrupt("it is missing"));
     }
     if digest(engine, &path)? != (entry.len, entry.digest) {
-        return Err(corrupt("it does not fit its digest"));
+        return Err(corrupt("its checksum does not match its content"));
     }
     Ok(())
 }

@@ -94,7 +94,7 @@ impl IncomingSnapshot {
         let end = offset.saturating_add(bytes.len() as u64);
         if end > entry.len {
             return Err(self.snapshot_error(format!(
-                "a piece of {file} ends at {end}, the file has {} bytes",
+                "a received chunk of {file} ends at offset {end}, beyond the file's length of {}",
                 entry.len
             )));
         }
@@ -104,7 +104,7 @@ impl IncomingSnapshot {
         }
         if offset != received_len {
             return Err(self.snapshot_error(format!(
-                "a piece of {file} begins at {offset}, expected {received_len}"
+                "a received chunk of {file} begins at offset {offset} instead of {received_len}"
             )));
         }
 
@@ -119,7 +119,7 @@ impl IncomingSnapshot {
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
             return Err(
-                self.snapshot_error(format!("{} bytes of {} are missing", piece.len, piece.file))
+                self.snapshot_error(format!("the transfer is incomplete: {} bytes of {} are missing", piece.len, piece.file))
             );
         }
 
@@ -130,7 +130,8 @@ impl IncomingSnapshot {
             if (len, digest) != (entry.len, entry.digest) {
                 engine.remove(&path)?;
                 return Err(self.snapshot_error(format!(
-                    "the file {} does not fit its digest; it is received anew",
+                    "the received file {} does not match its checksum, and will be transferred \
+                     again",
                     entry.name
                 )));
             }

@@ -73,9 +73,9 @@ impl Chain {
     ///
     /// Fails if either row is unreadable or has the wrong length.
     pub(crate) fn load(kv: &Arc<dyn Kv>) -> Result<Self, StoreError> {
-        let corrupt = |what: &str| StoreError::corrupt("the state's chain hash", what);
+        let corrupt = |what: &str| StoreError::corrupt("the cluster state's checksum", what);
         let hash = meta::bytes(kv, meta::CHAIN)?
-            .map(|row| row.try_into().map_err(|_| corrupt("it does not have 32 bytes")));
+            .map(|row| row.try_into().map_err(|_| corrupt("it is not 32 bytes long")));
         let checks =
             meta::bytes(kv, meta::CHECKS)?.map(|row| parse_hash_samples(&row)).transpose()?;
         Ok(Self {
@@ -128,8 +128,8 @@ pub(crate) fn parse_hash_samples(row: &[u8]) -> Result<VecDeque<HashSample>, Sto
     let (checks, rest) = row.as_chunks::<HASH_SAMPLE_BYTES>();
     if !rest.is_empty() {
         return Err(StoreError::corrupt(
-            "the checks of the chain hash",
-            format!("they have {} bytes", row.len()),
+            "the history of the cluster state's checksums",
+            format!("its length of {} is invalid", row.len()),
         ));
     }
 

@@ -54,7 +54,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             let job = record
                 .job
                 .decode_unverified()
-                .map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))?;
+                .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))?;
             check_key_matches(table, row_key, &key(&[&job.jid.to_bytes()]))
         }
         Table::OpenJobs => {
@@ -108,7 +108,7 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
             check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
         }
         Table::Log | Table::LogMeta => {
-            Err(StoreError::corrupt("a state", "it has a table of a log"))
+            Err(StoreError::corrupt("the cluster state", "it contains a table that belongs to the Raft log"))
         }
     }
 }
@@ -133,8 +133,8 @@ fn check_empty_value(table: Table, row: &[u8]) -> Result<(), StoreError> {
     let bytes = row.len();
     let not_empty = || {
         StoreError::corrupt(
-            format!("a row of the table {}", table.name()),
-            format!("it has {bytes} bytes"),
+            format!("a row of database table {}", table.name()),
+            format!("it should be empty, but its length is {bytes}"),
         )
     };
     if row.is_empty() { Ok(()) } else { Err(not_empty()) }

@@ -116,7 +116,7 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         // These two are opaque here. The consensus layer encodes and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
-        CHAIN => Err(StoreError::corrupt("the state's chain hash", "it does not have 32 bytes")),
+        CHAIN => Err(StoreError::corrupt("the cluster state's checksum", "it is not 32 bytes long")),
         CHECKS => chain::parse_hash_samples(row).map(drop),
         // The scrub can continue from any position.
         SCRUB => Ok(()),
@@ -134,15 +134,15 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
 
 fn parse_number(name: &str, row: &[u8]) -> Result<u64, StoreError> {
     let corrupt =
-        |_| StoreError::corrupt(format!("the counter {name}"), "it does not have 8 bytes");
+        |_| StoreError::corrupt(format!("the stored counter {name}"), "it is not 8 bytes long");
     row.try_into().map(u64::from_be_bytes).map_err(corrupt)
 }
 
 fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
     let digits = row
         .try_into()
-        .map_err(|_| StoreError::corrupt("the newest jid", "it does not have 16 bytes"))?;
-    JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the newest jid", error))
+        .map_err(|_| StoreError::corrupt("the stored id of the newest job", "it is not 16 bytes long"))?;
+    JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the stored id of the newest job", error))
 }
 
 fn key(name: &str) -> Key {

@@ -75,13 +75,13 @@ pub(crate) fn get<T: Encoded>(
 /// Fails if the value is corrupt or a newer build wrote it.
 pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreError> {
     saltern_wire::decode(row).map_err(|error| {
-        StoreError::from_decode_error(format!("a row of the table {}", table.name()), &error)
+        StoreError::from_decode_error(format!("a row of database table {}", table.name()), &error)
     })
 }
 
 /// Returns the corruption error for a malformed row key in `table`.
 pub(crate) fn bad_key(table: Table) -> StoreError {
-    StoreError::corrupt(format!("a key of the table {}", table.name()), "it has the wrong shape")
+    StoreError::corrupt(format!("a key of database table {}", table.name()), "it has an invalid format")
 }
 
 /// Returns the row key of the log entry at `index`.
@@ -100,6 +100,6 @@ pub(crate) fn log_end() -> Key {
 pub(crate) fn log_index(key: &[u8]) -> Result<u64, StoreError> {
     let bytes = subject(key)
         .try_into()
-        .map_err(|_| StoreError::corrupt("the log", "it has a key that is no index"))?;
+        .map_err(|_| StoreError::corrupt("the Raft log", "it contains a key that is not a log index"))?;
     Ok(u64::from_be_bytes(bytes))
 }

@@ -255,7 +255,7 @@ impl Tables {
     ///
     /// Such an entry was written by a newer build. This build must not apply any later entry.
     pub fn report_undecodable_entry(&self, index: u64, error: &CodecError) -> StoreError {
-        let what = format!("log entry {index}");
+        let what = format!("Raft log entry {index}");
         let known = format!("the commands of feature level {LEVEL}");
         let store_error = match error {
             CodecError::Newer { found, known } => NewerVersionError::format(what, *found, *known),
@@ -264,7 +264,7 @@ impl Tables {
             | CodecError::Body { .. }
             | CodecError::Large { .. } => NewerVersionError::new(
                 what,
-                format!("a command that this one cannot read ({error})"),
+                format!("a command that this version cannot read ({error})"),
                 known,
             ),
         };
@@ -362,10 +362,11 @@ impl Tables {
         let actual = next.position();
         if actual != *expected {
             let reason = format!(
-                "it stands at entry {} with the hash {:02x?}, its description says {} with {:02x?}",
+                "it is at log index {} with checksum {:02x?}, but its manifest lists index {} \
+                 with checksum {:02x?}",
                 actual.applied, actual.chain, expected.applied, expected.chain
             );
-            let error = StoreError::corrupt("the snapshot to be installed", reason);
+            let error = StoreError::corrupt("the Raft snapshot to be installed", reason);
             return self.health.inspect_result(Err(error));
         }
 
@@ -374,7 +375,7 @@ impl Tables {
         let advancing = self.advance_lock.write();
         let mut live = self.live.write();
         fault_point!("snapshot.install.before", reason => {
-            return Err(StoreError::Engine { doing: "installing a snapshot", path: subdir, cause: reason });
+            return Err(StoreError::Engine { doing: "installing a Raft snapshot", path: subdir, cause: reason });
         });
         self.engine.replace_file(&self.dir.join(CURRENT), current_text(number).as_bytes())?;
         fault_point!("snapshot.install.after");
@@ -510,7 +511,7 @@ pub(crate) fn dir_name(number: u64) -> String {
 
 /// Returns the corruption error for the live database directory `subdir` being missing from `dir`.
 pub(crate) fn missing_instance_error(dir: &Path, subdir: &str) -> StoreError {
-    StoreError::corrupt(format!("the state in {}", dir.display()), format!("{subdir} is missing"))
+    StoreError::corrupt(format!("the cluster state in {}", dir.display()), format!("its directory {subdir} is missing"))
 }
 
 /// Returns the corruption error for a `dir` that has the database directory `subdir`, but no
@@ -519,7 +520,7 @@ pub(crate) fn missing_current_error(dir: &Path, subdir: &str) -> StoreError {
     let path = dir.join(CURRENT);
     StoreError::corrupt(
         format!("the file {}", path.display()),
-        format!("it is missing, and {subdir} is not"),
+        format!("it is missing, although the database directory {subdir} exists"),
     )
 }
 
@@ -546,7 +547,7 @@ pub(crate) fn read_current(engine: &dyn Engine, dir: &Path) -> Result<Option<u64
         Some(number) if current_text(number) == text => Ok(Some(number)),
         Some(_) | None => Err(StoreError::corrupt(
             format!("the file {}", path.display()),
-            format!("it reads {text:?}"),
+            format!("it has the invalid content {text:?}"),
         )),
     }
 }

@@ -399,7 +399,7 @@ impl Tables {
 
 /// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
 fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the job {jid}"), error))
+    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
 }
 
 /// Builds the public record of a return from its stored `row`, adding the minion's id.
@@ -412,8 +412,8 @@ fn return_record(
 ) -> Result<ReturnRecord, StoreError> {
     let unnamed = || {
         StoreError::corrupt(
-            format!("the return of number {ordinal} for {jid}"),
-            "its number has no name",
+            format!("the stored return of minion number {ordinal} for job {jid}"),
+            "no minion id is stored for that number",
         )
     };
 
@@ -440,8 +440,8 @@ fn summary(
             Some(end) => (end.returned, Some(end.done)),
             None => {
                 return Err(StoreError::corrupt(
-                    format!("the job {jid}"),
-                    "it is neither open nor done",
+                    format!("the stored job {jid}"),
+                    "it is recorded as neither open nor finished",
                 ));
             }
         },

@@ -28,8 +28,8 @@ pub enum SelectError {
     #[error(transparent)]
     Target(#[from] TargetError),
     #[error(
-        "the target is too expensive: it needs {over}, most of them for the grains of {minion}; \
-         use simpler patterns, or write it as -C 'not {minion} and (…)'"
+        "the target is too expensive to match: it needs {over}, mostly for the grains of minion \
+         {minion}; use simpler patterns, or exclude that minion with -C 'not {minion} and (…)'"
     )]
     /// The matching budget ran out, and most of it was spent on the grains of one minion.
     Grains {
@@ -39,8 +39,9 @@ pub enum SelectError {
         minion: MinionId,
     },
     #[error(
-        "checking who may read these mine values needs {over}; \
-         the most expensive allow_tgt is that of {minion}: simplify it, or narrow the target"
+        "checking who is allowed to read these mine values is too expensive: it needs {over}; \
+         simplify the allow_tgt of minion {minion}, which is the most expensive, or narrow the \
+         target"
     )]
     /// The matching budget ran out while the `allow_tgt` targets of mine values were checked.
     Readers {
@@ -50,8 +51,8 @@ pub enum SelectError {
         minion: MinionId,
     },
     #[error(
-        "the mine values of {function:.128} for this target exceed {bytes_max} bytes: \
-         narrow the target"
+        "the mine values of {function:.128} for this target exceed the limit of {bytes_max} \
+         bytes; narrow the target"
     )]
     /// The mine values exceed the size limit of the response.
     Large {

@@ -232,7 +232,7 @@ fn a_revoked_or_expired_token_is_denied_at_once() {
         replica.advance_seconds(3_601);
         assert!(replica.tables.token(token(3).id).is_some());
 
-        assert_denied(replica.run_as(bearer(3, "ann"), submit_key("web9")), "has ended");
+        assert_denied(replica.run_as(bearer(3, "ann"), submit_key("web9")), "has expired");
         replica.run(Command::Tick).unwrap();
         assert_eq!(replica.tables.tokens(), []);
 
@@ -298,7 +298,7 @@ fn one_token_cannot_use_up_the_limit_of_open_jobs() {
     let refused = (1..=10)
         .find_map(|slot| open_job_as(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("one token must not get all 10 jobs").to_string();
-    assert!(refused.starts_with("5 jobs of this token are open"), "{refused}");
+    assert!(refused.starts_with("quota of open jobs (5 open"), "{refused}");
 
     open_job_as(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
     for slot in 31..=34 {
@@ -306,7 +306,7 @@ fn one_token_cannot_use_up_the_limit_of_open_jobs() {
     }
 
     let refused = open_job_as(&mut replica, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
-    assert!(refused.starts_with("10 jobs are open"), "{refused}");
+    assert!(refused.starts_with("limit of open jobs (open_jobs_max is 10)"), "{refused}");
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn invalid_duplicate_and_excess_tokens_are_refused() {
     let many = vec!["*"; 65];
     for (command, message) in [
         (create_token(9, "ci", Grant::viewer(), 60_000), "\"ci\""),
-        (create_token(1, "other", Grant::viewer(), 60_000), "or this id"),
+        (create_token(1, "other", Grant::viewer(), 60_000), "or the same id"),
         (create_token(9, "a b", Grant::viewer(), 60_000), "\"a b\""),
         (create_token(9, "x", operator(&["*"], &[]), 60_000), "pattern for targets"),
         (create_token(9, "x", operator(&many, &["*"]), 60_000), "65"),

@@ -156,9 +156,9 @@ fn a_forced_new_cluster_keeps_its_data_and_cancels_open_jobs() {
     // exactly one master.
     let masters = [(fresh_id.0, "gamma")];
     for (invalid, expected) in [
-        (force_new_cluster(1, 7, &[], &masters), "above 1"),
-        (force_new_cluster(2, 9, &[], &masters), "succeeds"),
-        (force_new_cluster(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "not one"),
+        (force_new_cluster(1, 7, &[], &masters), "above the current 1"),
+        (force_new_cluster(2, 9, &[], &masters), "as its predecessor"),
+        (force_new_cluster(2, 7, &[], &[(1, "alpha"), (2, "beta")]), "instead of one"),
     ] {
         let refused: CommandError = replica.run(invalid).unwrap_err();
         assert!(refused.to_string().contains(expected), "{refused}");

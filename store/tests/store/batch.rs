@@ -305,7 +305,7 @@ fn a_batch_must_be_signed_as_one() {
         let Err(CommandError::Invalid(message)) = replica.run(Command::Job(command)) else {
             panic!("the job was not rejected as invalid")
         };
-        assert!(message.contains("must be marked as batched"), "{message}");
+        assert!(message.contains("contradicts its batch settings"), "{message}");
     }
 }
 
@@ -426,7 +426,7 @@ fn a_job_is_paused_resumed_and_ended() {
         let Err(CommandError::Conflict(reason)) = replica.run(kill_job(jid)) else {
             panic!("killing a finished job must fail")
         };
-        assert!(reason.contains("has ended"), "{reason}");
+        assert!(reason.contains("has already finished"), "{reason}");
     }
 }
 
@@ -733,7 +733,7 @@ fn a_batch_that_was_ended_is_not_resumed() {
     }
 
     let refused = replica.run(pause(jid, false)).unwrap_err().to_string();
-    assert!(refused.contains("goes to no further minion"), "{refused}");
+    assert!(refused.contains("is not sent to any more minions"), "{refused}");
 }
 
 #[test]
@@ -745,5 +745,5 @@ fn a_batch_without_time_to_claim_a_slot_is_rejected() {
     let command = JobCommand::OpenBatch { job: sign(&batched), policy };
     let error = replica.run(Command::Job(command)).unwrap_err();
 
-    assert!(error.to_string().contains("0 ms: it must have 1 to"), "{error}");
+    assert!(error.to_string().contains("invalid time limit of 0 ms"), "{error}");
 }

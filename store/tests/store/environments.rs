@@ -94,13 +94,13 @@ fn a_push_based_on_an_old_version_is_refused_even_if_the_files_are_the_same() {
     push(&mut replica, [1]);
     assert_refused(
         propose(&mut replica, first),
-        "another change of files/base came first (master 1 moved it to 0101",
+        "files/base was changed at the same time (master 1 changed it to revision 0101",
     );
 
     // The environment moves away and back to the same commit before this push arrives.
     let slow = advance(&replica, 9);
     push(&mut replica, [2, 1]);
-    assert_refused(propose(&mut replica, slow), "yours was not made");
+    assert_refused(propose(&mut replica, slow), "your change was not made");
     assert_eq!(replica.tables.usable_revisions(TREE), [commit(1), commit(2)].into());
     assert!(replica.tables.usable_revisions(TreeKind::Pillar).is_empty());
 }
@@ -110,10 +110,10 @@ fn a_push_is_refused_unless_its_masters_still_keep_a_copy() {
     let mut replica = bootstrapped(&TestStorage::memory());
     let late = advance_command(&replica, 1, advance(&replica, 1));
     replica.advance_seconds(31);
-    assert_refused(replica.run(late), "was not made current, because it reached the log too late");
+    assert_refused(replica.run(late), "was not published, because the cluster took too long to commit it");
     assert_refused(
         replica.run(advance_command(&replica, 2, advance(&replica, 1))),
-        "master 2, which had a copy, left the cluster",
+        "master 2, which stored a copy, has left the cluster",
     );
     assert_eq!(current(&replica), None);
 }
@@ -160,7 +160,7 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
         replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
         replica.run(Command::Tick).unwrap();
         assert!(replica.tables.usable_revisions(TREE).is_empty());
-        assert_refused(replica.run(late), "is no longer usable: start again from the current one");
+        assert_refused(replica.run(late), "is too old to be used; run the command or make the plan again");
     }
 }
 
@@ -203,7 +203,7 @@ fn environments_and_their_sources_are_bounded() {
     let new = advance(&replica, 1);
     assert_refused(
         propose(&mut replica, Advance { sources: Vec::new(), ..new.clone() }),
-        "would have 0 sources: give it 1 to 128, with names of at most 512 bytes",
+        "would have 0, but needs 1 to 128, each with a name of at most 512 bytes",
     );
 
     let named = |number: usize| Advance {
@@ -214,7 +214,7 @@ fn environments_and_their_sources_are_bounded() {
         propose(&mut replica, named(number)).unwrap();
     }
 
-    assert_refused(propose(&mut replica, named(240)), "only an admin may add the last 16");
+    assert_refused(propose(&mut replica, named(240)), "only an admin is allowed to add the last 16");
 
     let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
     for number in 240..ENVIRONMENTS_MAX {
@@ -223,6 +223,6 @@ fn environments_and_their_sources_are_bounded() {
 
     assert_refused(
         replica.run_as(admin, advance_command(&replica, 1, new)),
-        "which is the limit: remove one before you add base",
+        "cannot add environment base: the files tree has reached the limit",
     );
 }

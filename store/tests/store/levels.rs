@@ -143,7 +143,7 @@ fn a_log_of_a_newer_build_is_refused_by_name() {
             report
                 .items
                 .iter()
-                .any(|item| item.name == "the log" && item.verdict == CheckVerdict::Newer)
+                .any(|item| item.name == "the Raft log" && item.verdict == CheckVerdict::Newer)
         );
     }
 }

@@ -72,7 +72,7 @@ fn a_log_that_is_an_older_copy_is_refused() {
         assert_eq!(open(engine, &dir, flush).unwrap().read(.., None).unwrap(), entries(1..=9));
 
         std::fs::remove_dir_all(dir.join("log")).unwrap();
-        assert!(corruption_message(engine, &dir).contains("lost its end"), "no log at all");
+        assert!(corruption_message(engine, &dir).contains("was truncated"), "no log at all");
     }
 }
 
@@ -92,7 +92,7 @@ fn a_simulated_disk_that_loses_synced_groups_is_refused() {
     );
 
     disk.restore_from(&dir.join("log"), &older);
-    assert!(corruption_message(&disk, dir).contains("lost its end"));
+    assert!(corruption_message(&disk, dir).contains("was truncated"));
 
     // If the mark is restored too, the older log looks intact. This is why a data directory must
     // never be restored from a copy.
@@ -111,7 +111,7 @@ fn after_a_power_loss_in_a_burst_the_mark_is_at_most_16_groups_behind() {
     let lost = disk.copy();
     lost.crash();
     lost.restore_from(&dir.join("log"), &older);
-    assert!(corruption_message(&lost, dir).contains("lost its end"));
+    assert!(corruption_message(&lost, dir).contains("was truncated"));
 }
 
 /// Checks that a log is refused if it disagrees with its mark (the file that records how far the
@@ -230,7 +230,7 @@ fn one_unreadable_slot_is_repaired_and_two_or_none_are_refused() {
 
     flip(&mark, 20);
     flip(&mark, 4096 + 20);
-    assert!(corruption_message(engine, &dir).contains("both slots are unreadable"));
+    assert!(corruption_message(engine, &dir).contains("both copies of the record are unreadable"));
 
     std::fs::write(&mark, &pristine[..5000]).unwrap();
     assert!(corruption_message(engine, &dir).contains("5000 bytes"));

@@ -238,12 +238,12 @@ fn a_state_that_is_an_older_copy_is_replayed_or_refused() {
     assert!(
         report
             .first_corruption()
-            .is_some_and(|reason| reason.contains("but the log begins behind entry 4")),
+            .is_some_and(|reason| reason.contains("but the Raft log begins after index 4")),
         "{report:?}"
     );
 
     let refused = open(dir.path()).err().expect("entries 2 to 4 are lost").to_string();
-    assert!(refused.contains("there is no snapshot"), "{refused}");
+    assert!(refused.contains("there is no Raft snapshot"), "{refused}");
 }
 
 /// Checks that a snapshot's file is verified when it is read for sending. `flip(path, byte, bit)`

@@ -162,7 +162,7 @@ fn removing_a_master_requires_a_new_secret_and_rotation_revokes_join_tokens() {
             SecretEpochs { epoch: 0, desired_epoch: 1 }
         );
         assert!(replica.tables.join_token_expiry(&[5; 32]).unwrap().is_some());
-        assert_refused(draw(&mut replica, 2), "is not wanted as its successor");
+        assert_refused(draw(&mut replica, 2), "was not requested as the next one");
 
         draw(&mut replica, 1).unwrap();
         assert!(
@@ -204,10 +204,10 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
 
         apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
-        assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
+        assert_refused(replica.run(rotate(1)), "is not the key that was announced to the cluster");
         assert_refused(
             replica.run(drawn_before),
-            "is not signed by a master of the current master list",
+            "is not signed by a current master",
         );
         assert_eq!(
             replica.tables.secret_epochs().unwrap(),
@@ -223,15 +223,15 @@ fn a_removed_master_that_still_leads_cannot_choose_the_next_secret() {
     let mut replica = two_masters(&TestStorage::memory());
     apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
-    assert_refused(replica.run(rotate(1)), "is not the one that the log has committed to");
+    assert_refused(replica.run(rotate(1)), "is not the key that was announced to the cluster");
     for claimed_drawer in [1, 2] {
         let forged = draw_as(&replica, 1, claimed_drawer, "beta");
-        assert_refused(replica.run(forged), "is not signed by a master of the current master list");
+        assert_refused(replica.run(forged), "is not signed by a current master");
     }
 
     draw(&mut replica, 1).unwrap();
     let its_own = Command::Secret(SecretCommand::Rotate { epoch: 1, secret_check: vec![8; 60] });
-    assert_refused(replica.run(its_own), "is not the one that the log has committed to");
+    assert_refused(replica.run(its_own), "is not the key that was announced to the cluster");
     assert_eq!(
         replica.tables.secret_epochs().unwrap(),
         SecretEpochs { epoch: 0, desired_epoch: 1 }
@@ -256,7 +256,7 @@ fn a_removed_master_neither_uses_a_join_token_nor_completes_a_join() {
     for name in ["sleeper", "newcomer"] {
         assert_refused(
             replica.run(join(name)),
-            "the state secret is being changed, which ends every join token",
+            "the cluster encryption key is being rotated, which invalidates every join token",
         );
     }
 
@@ -278,7 +278,7 @@ fn a_removed_master_opens_no_job() {
     assert!(matches!(open(&mut replica, 1), Ok(Reply::Opened { .. })));
     apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
     let refused = open(&mut replica, 2).unwrap_err().to_string();
-    assert!(refused.contains("is not one of the cluster"), "{refused}");
+    assert!(refused.contains("is not a member of the cluster"), "{refused}");
 }
 
 #[test]
@@ -302,13 +302,13 @@ fn a_sharing_is_bound_to_the_commitments_of_its_dealers() {
     for wrong_shares in [vec![], vec![Share::from_seed(&[6; 32].into())]] {
         assert_refused(
             replica.run(propose_sharing(&next, &wrong_shares)),
-            "has no commitment that fits the share of the dealer",
+            "is missing or does not match that master's part of the key",
         );
     }
 
     assert_refused(
         replica.run(propose_sharing(&sharing(7, &[1], &[1, 2]), &[whole_key()])),
-        "the next sharing of the CA's key has the number",
+        "but the next round is",
     );
     replica.run(propose_sharing(&next, &[whole_key()])).unwrap();
 
@@ -327,7 +327,7 @@ fn one_report_of_wrong_dealing_is_kept_for_each_holder() {
         |dealer, witness| Accusation { dealer: MasterId(dealer), witness: MasterId(witness) };
     let mut accuse = |accusation| replica.run(Command::Secret(SecretCommand::Accuse(accusation)));
 
-    assert_refused(accuse(report(2, 1)), "holds no share of the CA's key, so it has not dealt");
+    assert_refused(accuse(report(2, 1)), "because that master holds no part of it");
     accuse(report(1, 2)).unwrap();
     accuse(report(1, 2)).unwrap();
 
@@ -353,18 +353,18 @@ fn a_master_list_that_lets_one_master_impersonate_another_is_refused() {
     // Each forged change to the honest list is refused, and the honest list is accepted.
     check(
         |next| next.masters[0].public_key = public_key("beta", 1),
-        "joined with another key or name",
+        "joined with a different key or name",
     );
-    check(|next| next.masters[0].name = "gamma".into(), "joined with another key or name");
+    check(|next| next.masters[0].name = "gamma".into(), "joined with a different key or name");
     check(
         |next| next.masters[1].endpoints.api = Address::new("master-1.x.Saltern.", 1),
-        "ends in .saltern",
+        "names ending in .saltern are reserved",
     );
     check(
         |next| next.masters[0].endpoints.api = Address::new("elsewhere", 1),
-        "neither moves nor joins anew",
+        "cannot change its address or join again",
     );
-    check(|next| next.masters[0].state = MasterState::Joining, "neither moves nor joins anew");
+    check(|next| next.masters[0].state = MasterState::Joining, "cannot change its address or join again");
     check(|next| next.succeeds.push(next.cluster), "names former masters or clusters");
     check(
         |next| next.retired.push(RetiredMaster { id: MasterId(9), public_key: public_key("x", 0) }),

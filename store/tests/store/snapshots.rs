@@ -135,7 +135,7 @@ fn a_file_that_was_corrupted_in_transit_is_received_again() {
         assert!(stream(&sending, &incoming, 100_000, 1000));
 
         let refused = incoming.finish().unwrap_err().to_string();
-        assert!(refused.contains(&file.name) && refused.contains("digest"), "{refused}");
+        assert!(refused.contains(&file.name) && refused.contains("checksum"), "{refused}");
         assert_eq!(receiving.current(), None);
 
         let again = receiving.receive(created.manifest.clone()).unwrap();

@@ -192,7 +192,8 @@ impl GitRepository {
         printed
             .trim()
             .parse()
-            .map_err(|_| RepositoryError::Io(format!("git printed {printed:?} instead of a size")))
+            .map_err(|_| RepositoryError::Io(format!("cannot measure the size of git objects: git printed {printed:?} \
+                                 instead of a number")))
     }
 
     fn git(&self, arguments: &[&str]) -> Git {
@@ -256,7 +257,7 @@ impl GitRepository {
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
         run(git, feed, &mut stdout, |reason| {
-            RepositoryError::Refused(format!("git refuses the pack: {reason}"))
+            RepositoryError::Refused(format!("git rejected the received objects: {reason}"))
         })?;
         let name: ObjectId = String::from_utf8_lossy(&stdout)
             .split_whitespace()

@@ -178,7 +178,7 @@ impl Channel {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let seconds = self.timeout.as_secs();
                     let message = format!(
-                        "git did not answer within {seconds} s; check this master's disk and load"
+                        "git timed out after {seconds} s; check this master's disk and load"
                     );
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
@@ -280,7 +280,7 @@ impl Drop for Process {
 
 fn cannot_start(reason: impl std::fmt::Display) -> RepositoryError {
     RepositoryError::Io(format!(
-        "cannot start git ({reason}): every master needs git 2.39 or newer"
+        "cannot start git: {reason}; install git 2.39 or newer on every master"
     ))
 }
 
@@ -353,7 +353,7 @@ mod tests {
         let error = run_script("exec sleep 5", limits).expect_err("no answer");
 
         assert!(
-            matches!(&error, RepositoryError::Io(message) if message.contains("git did not answer")),
+            matches!(&error, RepositoryError::Io(message) if message.contains("git timed out after")),
             "{error:?}"
         );
     }

@@ -65,7 +65,7 @@ impl Reader {
             copy_hashed(info, &mut self.output, out)?.ok_or_else(|| self.exit_error())?;
         if actual_id != id {
             return Err(RepositoryError::Corrupt(format!(
-                "the content of {id} does not match its id"
+                "the content of git object {id} does not match its id"
             )));
         }
 
@@ -98,6 +98,6 @@ impl Reader {
     /// exit.
     fn exit_error(&mut self) -> RepositoryError {
         let failure = self.process.finish(RepositoryError::Corrupt).err();
-        failure.unwrap_or_else(|| RepositoryError::Io("git cat-file ended early: try again".into()))
+        failure.unwrap_or_else(|| RepositoryError::Io("git cat-file exited unexpectedly on this master; try again".into()))
     }
 }

@@ -74,8 +74,8 @@ impl UntrustedPack {
 
         if count > OBJECTS_MAX {
             return Err(RepositoryError::Refused(format!(
-                "the push has {count} objects, and at most {OBJECTS_MAX} are taken at once: \
-                 push older commits first"
+                "the push has {count} git objects, which exceeds the limit of {OBJECTS_MAX} for \
+                 one push; push older commits first"
             )));
         }
 
@@ -117,8 +117,9 @@ impl UntrustedPack {
         match kind {
             COMMIT | TREE | TAG if size > OBJECT_BYTES_MAX => {
                 Err(RepositoryError::Refused(format!(
-                    "a directory or commit has {size} bytes, and at most {OBJECT_BYTES_MAX} are \
-                     parsed: split it"
+                    "a directory listing or commit in the push has {size} bytes, which exceeds \
+                     the limit of {OBJECT_BYTES_MAX}; split the directory, or shorten the commit \
+                     message"
                 )))
             }
             COMMIT | TREE | TAG | BLOB => {
@@ -174,8 +175,8 @@ impl UntrustedPack {
         };
 
         Err(RepositoryError::Refused(format!(
-            "the pack of {} bytes expands to more than {} MiB: push older commits first, \
-             or use `saltern files push`",
+            "the push of {} bytes exceeds the limit of {} MiB when decompressed; push older \
+             commits first, or use `saltern files push`",
             self.file_bytes,
             exceeded >> 20
         )))
@@ -222,7 +223,7 @@ fn check_delta(size: u64) -> Result<u64, RepositoryError> {
     }
 
     Err(RepositoryError::Refused(format!(
-        "the push has a delta for a file of {size} bytes, and masters take deltas up to {} MiB: \
+        "the push has a git delta for a file of {size} bytes, which exceeds the limit of {} MiB; \
          run `git config core.bigFileThreshold 100m` and `git repack -adf`, then push again",
         DELTA_BYTES_MAX >> 20
     )))

@@ -17,8 +17,8 @@ fn a_file_that_changed_after_its_scan_is_refused_until_the_next_scan() {
     let old = dir.hash(&scan, None).expect("hashed");
 
     fs::write(root.path().join("motd"), "three").expect("written");
-    assert_refused(dir.hash(&scan, None), "motd changed while it was read");
-    assert_refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was read");
+    assert_refused(dir.hash(&scan, None), "motd changed while it was being read");
+    assert_refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was being read");
 
     let new = dir.hash(&dir.scan().expect("scanned"), Some(&old)).expect("hashed");
     assert_eq!(
@@ -51,6 +51,6 @@ fn a_link_to_a_directory_above_is_refused() {
     symlink(".", root.path().join("again")).expect("linked");
     assert_refused(
         Directory { path: root.path().into(), ..Directory::default() }.scan(),
-        "again is a link that leads in a circle",
+        "again is a symbolic link that forms a loop",
     );
 }

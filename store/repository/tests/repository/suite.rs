@@ -151,7 +151,7 @@ fn a_large_file_is_copied_and_not_read(repository: &SharedRepository, _: &Shared
     let file = Object { kind: ObjectKind::Blob, content: vec![7; OBJECT_BYTES_MAX as usize + 1] };
     let id = store(repository, &file);
     let mut copy = Vec::new();
-    assert_refused(repository.read(id), "are parsed: split it");
+    assert_refused(repository.read(id), "; split the directory");
     repository.copy(id, &mut copy).expect("copied");
     assert!(copy == file.content);
 }
@@ -181,8 +181,8 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
     assert_refused(check(nested(&hundred, 6)), "more than 100000 files");
     assert_refused(check(nested(&hundred, 2)), "more than 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
-    assert_refused(check(nested(&long, 2)), "the paths of the tree have more than 8 MiB");
-    assert_refused(check(nested(&["x".repeat(255)], 5)), "a path may have 64 names and 1024 bytes");
+    assert_refused(check(nested(&long, 2)), "the total length of the tree's paths exceeds the limit of 8 MiB");
+    assert_refused(check(nested(&["x".repeat(255)], 5)), "exceeds the limit of 64 levels or 1024 bytes");
 
     // These names are not allowed in a tree.
     for (name, expected) in [
@@ -206,7 +206,7 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
     let root = Root { files: nested(&hundred, 1).id, modes: Some(modes) };
     assert_refused(
         layer::from_root(&**repository, root),
-        "the list of modes is longer than a tree can be",
+        "list of file modes is longer than the largest allowed tree",
     );
 }
 
@@ -249,7 +249,7 @@ fn directories_read_through_links_are_charged_to_the_budget(
         layer::ImportOptions { root: "served", ..Default::default() },
     );
 
-    assert_refused(imported, "the directories and links of the tree have more than 16 MiB");
+    assert_refused(imported, "directory listings and links exceed the limit of 16 MiB");
 }
 
 fn every_name_in_a_link_is_a_step(repository: &SharedRepository, _: &SharedRepository) {
@@ -271,5 +271,5 @@ fn every_name_in_a_link_is_a_step(repository: &SharedRepository, _: &SharedRepos
         layer::ImportOptions::default(),
     );
 
-    assert_refused(imported, "steps: replace some links by files");
+    assert_refused(imported, "the tree has too many entries to scan");
 }

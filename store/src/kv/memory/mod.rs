@@ -460,7 +460,7 @@ impl Kv for ReadOnlyKv {
     }
 
     fn checkpoint(&self, _into: &Path) -> Result<(), StoreError> {
-        self.reject_write("making a checkpoint")
+        self.reject_write("creating a checkpoint")
     }
 }
 
@@ -532,11 +532,11 @@ impl Kv for MemoryKv {
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        self.with_instance("asking for its size", |instance| instance.bytes())
+        self.with_instance("reading the database's size", |instance| instance.bytes())
     }
 
     fn checkpoint(&self, into: &Path) -> Result<(), StoreError> {
-        let bytes = self.with_instance("making a checkpoint", |instance| {
+        let bytes = self.with_instance("creating a checkpoint", |instance| {
             instance.persist();
             encode_checkpoint(&instance.visible)
         })?;
