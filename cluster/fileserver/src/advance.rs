@@ -88,8 +88,8 @@ pub(crate) async fn replicate(local: &LocalTree, commit: ObjectId) -> Result<Off
         if stalled >= STALLED_ROUNDS_MAX || consensus.clock().monotonic() >= deadline {
             let OfferRound { holders, needed, causes, .. } = round;
             let message = format!(
-                "the revision {} reached the disks of {} of the {needed} voters that it needs \
-                 ({}), so nothing changed: look at `saltern cluster status`, then push again",
+                "cannot publish revision {}: only {} of the {needed} required voters stored it \
+                 ({}), so nothing changed; check `saltern cluster status`, then push again",
                 commit.short(),
                 holders.len(),
                 causes.join("; ")
@@ -145,11 +145,11 @@ async fn offer(local: &LocalTree, commit: ObjectId) -> OfferRound {
             Ok(FilesReply::Held) => round.holders.push(master),
             Ok(FilesReply::Working) => {
                 round.fetching += 1;
-                round.causes.push(format!("{name} is still fetching"));
+                round.causes.push(format!("{name} is still downloading it"));
             }
             Err(PeerCallError::Failed(cause)) => round.causes.push(format!("{name}: {cause}")),
             Ok(_) | Err(PeerCallError::Unreachable) => {
-                round.causes.push(format!("{name} does not answer"))
+                round.causes.push(format!("{name} is not responding"))
             }
         }
     }
@@ -202,7 +202,7 @@ pub(crate) async fn handle_offer(
     Err(state
         .fetch_error
         .clone()
-        .unwrap_or_else(|| "it reaches no master that has the revision".into()))
+        .unwrap_or_else(|| "no master that has the revision is reachable".into()))
 }
 
 #[cfg(test)]

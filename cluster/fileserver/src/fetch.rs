@@ -46,7 +46,8 @@ pub(crate) async fn run(local: Arc<LocalTree>) {
             tracing::warn!(
                 tree = %local.tree,
                 cause = error.as_deref(),
-                "this master lacks revisions; trying again"
+                "cannot download missing revisions from other masters; retrying, see \
+                 runbook/files-lag.md in the documentation if this persists"
             );
         }
 
@@ -132,7 +133,7 @@ impl Fetcher {
                 }
 
                 return Err(format!(
-                    "fetching from {} failed: {cause}",
+                    "cannot download revisions from master {}: {cause}",
                     peers::name(&local.consensus, from)
                 ));
             }
@@ -165,7 +166,7 @@ impl Fetcher {
         let (from, offset) =
             self.interrupted.as_ref().map(|download| (download.from, download.received_bytes))?;
         peers::inventory(&self.local, from).await?;
-        tracing::info!(tree = %self.local.tree, %from, offset, "going on with an interrupted pack");
+        tracing::info!(tree = %self.local.tree, %from, offset, "resuming an interrupted download of revisions from another master");
         self.interrupted.take()
     }
 
@@ -205,7 +206,8 @@ impl Fetcher {
             let examples: Vec<String> =
                 missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
             let cause =
-                format!("no master that answers has {} of {}", examples.join(" or "), local.tree);
+                format!("no reachable master has revision {} of the {} tree; see \
+                         runbook/files-lag.md in the documentation", examples.join(" or "), local.tree);
             if local.consensus.quorum().fresh {
                 local.state.send_modify(|state| state.lost = missing);
             }
@@ -243,14 +245,14 @@ impl Fetcher {
                     {
                         continue;
                     }
-                    Ok(FilesReply::Working) => return Err("its pack takes too long".into()),
+                    Ok(FilesReply::Working) => return Err("timed out waiting for that master to prepare the download".into()),
                     Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
                         (size, data)
                     }
                     Err(PeerCallError::Failed(cause)) => return Err(cause),
                     Ok(_) | Err(PeerCallError::Unreachable) => {
                         self.interrupted = (download.received_bytes > 0).then_some(download);
-                        return Err("it does not answer".into());
+                        return Err("that master is not responding".into());
                     }
                 };
 
@@ -261,7 +263,8 @@ impl Fetcher {
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
             if needed > local.writable_bytes() {
                 return Err(format!(
-                    "{} needs {needed} free bytes above its reserve: make room",
+                    "the download needs {needed} free bytes in {} in addition to the disk \
+                     reserve; free some disk space",
                     local.data_dir.display()
                 ));
             }
@@ -318,7 +321,7 @@ impl Download {
             %from,
             revisions,
             bytes = received_bytes,
-            "fetched revisions"
+            "downloaded revisions from another master"
         );
         Ok(())
     }

@@ -31,10 +31,11 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum RevisionUnavailable {
     /// The replicated state lists the revision neither as a recent one nor as needed by an open
     /// job, so no master serves it.
-    #[error("{0} is not a usable revision: `saltern files log` lists those that are")]
+    #[error("revision {0} is unknown or too old to be used; list the usable revisions with \
+             `saltern files log`")]
     Unusable(ObjectId),
     /// This master does not have the revision yet, but another master may.
-    #[error("this master does not have the revision {0} yet: try again, or ask another master")]
+    #[error("this master does not have revision {0} yet; try again, or use another master")]
     Missing(ObjectId),
 }
 
@@ -477,6 +478,6 @@ mod tests {
 
         let reply = call_as_peer(&cluster, FilesCall::Read { transfer: 7, offset: 1 }).await;
 
-        assert_eq!(reply, Err("it no longer has the pack".into()));
+        assert_eq!(reply, Err("the prepared download is no longer available on that master".into()));
     }
 }

@@ -110,7 +110,7 @@ impl Packs {
         };
 
         match tokio::time::timeout(WORKING_AFTER, part).await {
-            Ok(part) => part.unwrap_or_else(|| Err("it no longer has the pack".into())),
+            Ok(part) => part.unwrap_or_else(|| Err("the prepared download is no longer available on that master".into())),
             Err(_) => Ok(FilesReply::Working),
         }
     }

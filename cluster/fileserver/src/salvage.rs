@@ -167,7 +167,7 @@ impl fmt::Display for Losses {
         if usable > 0 {
             writeln!(
                 f,
-                "files, pillar   {} of {usable} revisions are whole",
+                "files, pillar   revisions intact: {} of {usable}",
                 usable - self.lost.len()
             )?;
         }
@@ -175,20 +175,22 @@ impl fmt::Display for Losses {
         // An environment falls back to its newest revision that is not lost.
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
-            let loss_text = format!("{tree}/{name} lost its revision {}", current.commit.short());
+            let loss_text = format!("{tree}/{name} lost its current revision {}", current.commit.short());
             match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
             {
                 Some(intact) if intact == current => {}
                 Some(intact) => {
                     writeln!(
                         f,
-                        "falls back      {loss_text} and is at {} of {}: push again",
+                        "falls back      {loss_text} and reverts to revision {} from {}; push the \
+                         files again",
                         intact.commit.short(),
                         intact.time
                     )?;
                 }
                 None => {
-                    writeln!(f, "removed         {loss_text} and all earlier ones: push again")?
+                    writeln!(f, "removed         {loss_text} and all earlier ones; push the files \
+                                 again")?
                 }
             }
         }
@@ -219,8 +221,8 @@ mod tests {
 
         let report = losses(&cluster, &[base, dev]).to_string();
 
-        let fallback = format!("lost its revision {} and is at {}", base.short(), intact.short());
-        let removal = format!("files/dev lost its revision {} and all earlier ones", dev.short());
+        let fallback = format!("lost its current revision {} and reverts to revision {}", base.short(), intact.short());
+        let removal = format!("files/dev lost its current revision {} and all earlier ones", dev.short());
         assert!(report.contains("1 of 3 revisions"), "{report}");
         assert!(report.contains(&fallback), "{report}");
         assert!(report.contains(&removal), "{report}");

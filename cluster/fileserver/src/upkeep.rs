@@ -65,7 +65,7 @@ async fn cleanup_loop(local: &LocalTree) {
             tracing::warn!(
                 tree = %local.tree,
                 %error,
-                "the repository was not cleaned up; trying again later"
+                "cannot remove unused data from this master's git repository; retrying later"
             );
         }
     }
@@ -113,7 +113,8 @@ impl GarbageCollector {
             tracing::warn!(
                 tree = %local.tree,
                 needed_bytes = size_bytes,
-                "no room to collect garbage: free space on this disk"
+                "not enough disk space to remove unused data from this master's git repository; \
+                 free some space on the disk of the data directory"
             );
             self.not_before = now() + COLLECT_EVERY;
             return Ok(());
@@ -139,7 +140,7 @@ impl GarbageCollector {
             tree = %local.tree,
             bytes_before = size_bytes,
             bytes = self.size_bytes,
-            "collected garbage"
+            "removed unused data from this master's git repository"
         );
         Ok(())
     }
@@ -192,7 +193,8 @@ async fn verify_loop(local: &LocalTree) {
             Ok(()) => {}
             Err(RepositoryError::Corrupt(cause)) => recover_from_corruption(local, &cause).await,
             Err(error) => {
-                tracing::warn!(tree = %local.tree, %error, "the repository was not verified")
+                tracing::warn!(tree = %local.tree, %error, "cannot run the periodic integrity check of this master's git \
+                                 repository; retrying later")
             }
         }
 
@@ -208,8 +210,9 @@ async fn verify_loop(local: &LocalTree) {
 /// periodically tries to repair it.
 async fn recover_from_corruption(local: &LocalTree, cause: &str) {
     let cause = format!(
-        "{} is corrupt ({cause}). It is fetched anew once other masters have its revisions; \
-         if none has, move it away and push again",
+        "the git repository {} is corrupt ({cause}); it is downloaded again automatically once \
+         other masters have its revisions; if none has them, move the directory away and push the \
+         files again",
         Repositories::path(&local.data_dir, local.tree).display()
     );
     tracing::error!("{cause}");
@@ -227,7 +230,8 @@ async fn recover_from_corruption(local: &LocalTree, cause: &str) {
                     tracing::error!(
                         tree = %local.tree,
                         %error,
-                        "the corrupt repository was not removed"
+                        "cannot remove this master's corrupt git repository to download it again; \
+                         retrying, check the disk and its permissions"
                     );
                 }
             }
@@ -236,7 +240,8 @@ async fn recover_from_corruption(local: &LocalTree, cause: &str) {
             if repair(local).await.is_ok() {
                 tracing::warn!(
                     tree = %local.tree,
-                    "the damage was in no revision; the repository is sound again"
+                    "repaired this master's corrupt git repository, and no revision was affected; \
+                     no action is needed"
                 );
                 local.state.send_modify(|state| state.corrupt = None);
                 local.wake_fetcher.notify_one();
@@ -248,7 +253,8 @@ async fn recover_from_corruption(local: &LocalTree, cause: &str) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
-    tracing::warn!(tree = %local.tree, "threw the corrupt repository away; fetching it anew");
+    tracing::warn!(tree = %local.tree, "removed this master's corrupt git repository; downloading it \
+                                 again from other masters, no action is needed");
     local.state.send_modify(|state| {
         state.held.clear();
         state.corrupt = None;

@@ -60,7 +60,8 @@ impl BridgePool {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.config.enabled {
-            return Err(format!("it {} on masters", saltern_sls::USE_BRIDGE));
+            return Err("this function or module is not built in on masters; set \
+                                `salt_bridge: true` on all masters to run it with stock Salt".into());
         }
 
         let idle = || self.idle.lock();
@@ -128,6 +129,7 @@ impl Tree for NoFiles {
     }
 
     fn list(&self, _: &str) -> io::Result<Vec<String>> {
-        Err(io::Error::other("Python on masters cannot read salt://: import the file with Jinja"))
+        Err(io::Error::other("Python code on a master cannot read salt:// files; import the file \
+                              with Jinja instead"))
     }
 }

@@ -107,9 +107,9 @@ impl RenderError {
     pub(crate) fn without_cause(&self, minion: &MinionId) -> String {
         match self {
             Self::Broken { place: Some(place), .. } => {
-                format!("{place}: `saltern pillar show {minion}` tells why")
+                format!("{place}: run `saltern pillar show {minion}` to see the error")
             }
-            Self::Broken { place: None, .. } => format!("`saltern pillar show {minion}` tells why"),
+            Self::Broken { place: None, .. } => format!("run `saltern pillar show {minion}` to see the error"),
             Self::Later(cause) => cause.clone(),
         }
     }

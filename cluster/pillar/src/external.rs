@@ -32,7 +32,8 @@ pub(crate) fn read(
     let data = match source {
         // A minion id contains no shell metacharacters, but a program may mistake it for an option.
         ExtPillarSource::Command(_) if id.starts_with('-') => {
-            return Err(format!("the id {id} would be read as an option"));
+            return Err(format!("cannot pass minion id {id} to the command, which would read it as \
+                                an option; use an id that does not begin with '-'"));
         }
 
         // Run the command line with `%s` replaced by the minion id, and parse its output.
@@ -54,7 +55,7 @@ pub(crate) fn read(
     if data.kind() == ValueKind::Map || data.is_none() {
         Ok(data)
     } else {
-        Err(format!("it gave a {}, not a map", data.kind()))
+        Err(format!("the source returned a {}, but pillar data must be a map", data.kind()))
     }
 }
 
@@ -68,7 +69,8 @@ pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
             |grain: &str| matches!(grain.split(':').next(), Some("id" | LABELS_GRAIN));
         for grain in placeholder_names(url, ['<', '>']).filter(|grain| !is_verified(grain)) {
             warnings.push(format!(
-                "ext_pillar {number} ({name}): 'grains.{grain}' decides who gets which URL"
+                "ext_pillar {number} ({name}): 'grains.{grain}' selects the URL, but a minion can \
+                 forge that grain to get another minion's data"
             ));
         }
     }
@@ -79,7 +81,7 @@ pub(crate) fn forgeable_url_warnings(sources: &[ExtPillar]) -> Vec<String> {
 fn parse(name: &str, bytes: &[u8]) -> Result<Value, String> {
     if name.ends_with("_json") {
         return Ok(from_json(
-            &serde_json::from_slice(bytes).map_err(|error| format!("JSON: {error}"))?,
+            &serde_json::from_slice(bytes).map_err(|error| format!("invalid JSON: {error}"))?,
             false,
         ));
     }
@@ -109,7 +111,7 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     );
     match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
-        (status, _) => Err(format!("the server answered with status {status}")),
+        (status, _) => Err(format!("the server responded with HTTP status {status} instead of 200")),
     }
 }
 
@@ -133,7 +135,8 @@ fn fill_placeholders(
         let value =
             value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| {
-            format!("{open}{name}{close} has no value that is one part of a path")
+            format!("cannot fill in the placeholder {open}{name}{close}: its value is missing, \
+                     empty, only dots, or contains '/'")
         })?;
         filled.push_str(before);
         filled.extend(utf8_percent_encode(&value, ENCODED));
@@ -155,7 +158,7 @@ fn from_vault(
         .config
         .vault
         .as_ref()
-        .ok_or("the master's configuration lacks the key `vault`")?;
+        .ok_or("Vault is not configured; add the key `vault` to the configuration of every master")?;
 
     // The path may contain `{minion}` and `{pillar[key]}`.
     let path = fill_placeholders(
@@ -171,7 +174,7 @@ fn from_vault(
     // after the mount point, and nests its response in another `data`.
     let mount = vault_get(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
     let prefix =
-        mount["path"].as_str().ok_or_else(|| format!("{} has no store at {path}", vault.url))?;
+        mount["path"].as_str().ok_or_else(|| format!("Vault at {} has no secrets engine mounted at {path}; check the path", vault.url))?;
     let data = match path.strip_prefix(prefix) {
         Some(rest) if mount["options"]["version"] == "2" => {
             let rest = rest.strip_prefix("data/").unwrap_or(rest);
@@ -211,8 +214,8 @@ fn vault_get(host: &RenderHost, vault: &Vault, path: &str) -> Result<Json, Strin
             Ok(response["data"].clone())
         }
         _ => Err(format!(
-            "Vault answered {path} with status {status}: {}",
-            response["errors"][0].as_str().unwrap_or("no cause").trim()
+            "Vault responded to the request for {path} with HTTP status {status}: {}",
+            response["errors"][0].as_str().unwrap_or("no error message").trim()
         )),
     }
 }
@@ -247,7 +250,8 @@ mod tests {
 
         assert_eq!(
             warnings,
-            ["ext_pillar 1 (http_json): 'grains.role' decides who gets which URL"]
+            ["ext_pillar 1 (http_json): 'grains.role' selects the URL, but a minion can forge \
+                 that grain to get another minion's data"]
         );
     }
 }

@@ -115,7 +115,8 @@ impl Pillars {
             // A location without a line number means that the worker died, not that the parser
             // found an error.
             Err(RenderError::Broken { cause, place: Some(place), .. }) if place == path => {
-                Ok(Some(format!("{cause}; or exempt it by sls_check_ignore")))
+                Ok(Some(format!("{cause}; to skip the syntax check of this file, add it to \
+                                 sls_check_ignore")))
             }
             Err(RenderError::Broken { place: Some(place), .. }) if confidential => {
                 Ok(Some(format!("{place}: syntax error")))
@@ -192,7 +193,7 @@ impl Pillars {
         let (caller, _caller_alive) = oneshot::channel::<()>();
         self.queue(minion_permit, request, move |rendering| {
             if caller.is_closed() {
-                Err(temporary_error("its caller has left"))
+                Err(temporary_error("pillar rendering was cancelled because the requester disconnected"))
             } else {
                 work(rendering)
             }
@@ -230,7 +231,7 @@ impl Pillars {
             let permits = (minion_permit, threads.acquire_owned().await);
             let render_permit = RenderPermit::new(active.acquire_owned().await.ok());
             let master =
-                master.upgrade().ok_or_else(|| temporary_error("this master is stopping"))?;
+                master.upgrade().ok_or_else(|| temporary_error("this master is shutting down"))?;
             let render = move || {
                 let _permits = permits;
                 // Sending fails if the caller has given up, which is fine.
@@ -250,7 +251,8 @@ impl Pillars {
         // a result only if the thread panics.
         start.await.map_err(temporary_error)??;
         result_receiver.await.unwrap_or_else(|_| {
-            Err(RenderError::public_error("the renderer has crashed: see the master's log"))
+            Err(RenderError::public_error("the pillar renderer crashed, which is a bug; see the master's \
+                                 log for details"))
         })
     }
 

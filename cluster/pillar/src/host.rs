@@ -154,8 +154,8 @@ impl RenderHost {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.master.config.host_access {
-            return Err("Python would run on the master: set `pillar_host_access: \
-                        true` on all masters"
+            return Err("pillar templates are not allowed to run Python code on the master; to \
+                        allow it, set `pillar_host_access: true` on all masters"
                 .into());
         }
         self.call_salt(minion, request)
@@ -184,7 +184,7 @@ impl RenderHost {
     fn mine_get(&self, call: &Invocation, first: usize) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
         let kind = TargetKind::from_name(kind)
-            .ok_or_else(|| format!("the tgt_type '{kind}' is not built in"))?;
+            .ok_or_else(|| format!("mine.get does not support tgt_type '{kind}' in pillar templates"))?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
 
@@ -215,7 +215,8 @@ impl RenderHost {
             .keys()
             .find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
         {
-            return Err(format!("the argument {other} is not built in on masters"));
+            return Err(format!("the argument {other} is not supported for commands in pillar \
+                                templates; use only cmd, python_shell and stdin"));
         }
 
         let line = argument(call, 0, "cmd")?;
@@ -223,7 +224,7 @@ impl RenderHost {
         if call.keywords.get("python_shell") == Some(&false.into()) {
             let arguments = shlex::split(line).unwrap_or_default();
             let (program, arguments) =
-                arguments.split_first().ok_or("the command is empty, or a quote has no end")?;
+                arguments.split_first().ok_or("invalid command: it is empty or has an unclosed quote")?;
             command = Command::new(program);
             command.args(arguments);
         }
@@ -262,12 +263,12 @@ impl RenderHost {
 
             // All remaining functions access the master's host, which must be enabled.
             function if !HOST_FUNCTIONS.contains(&function) => {
-                Err("it is not built in on masters".into())
+                Err("this function is not built in for pillar templates, which are rendered on \
+                     masters".into())
             }
-            _ if !self.master.config.host_access => Err("it would run on the master: \
-                                                         use ext_pillar, or set \
-                                                         `pillar_host_access: true` on all \
-                                                         masters"
+            _ if !self.master.config.host_access => Err("pillar templates are not allowed to access the master's host; \
+                                 use ext_pillar, or set `pillar_host_access: true` on all \
+                                 masters"
                 .into()),
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
@@ -370,9 +371,9 @@ impl saltern_sls::Host for RenderHost {
         let minion = self.inputs.minion.as_str();
         let says = self.secrets.mask(message);
         match level {
-            "debug" => tracing::debug!(minion, says, "a template of the pillar"),
-            "info" => tracing::info!(minion, says, "a template of the pillar"),
-            _ => tracing::warn!(minion, says, "a template of the pillar"),
+            "debug" => tracing::debug!(minion, says, "log message from a pillar template"),
+            "info" => tracing::info!(minion, says, "log message from a pillar template"),
+            _ => tracing::warn!(minion, says, "log message from a pillar template"),
         }
     }
 }
@@ -380,7 +381,7 @@ impl saltern_sls::Host for RenderHost {
 /// Returns the string argument of `call` that is at position `index` or has the keyword `name`.
 fn argument<'a>(call: &'a Invocation, index: usize, name: &str) -> Result<&'a str, String> {
     let value = call.arguments.get(index).or(call.keywords.get(name));
-    value.and_then(Value::as_str).ok_or_else(|| format!("{name} is missing, or is no text"))
+    value.and_then(Value::as_str).ok_or_else(|| format!("the argument {name} is missing or is not a string"))
 }
 
 /// Converts an error to its message, for use with `map_err`.

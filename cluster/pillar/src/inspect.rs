@@ -87,7 +87,8 @@ impl Pillars {
     ) -> Result<PillarView, ApiError> {
         if !self.has_pillar(minion) {
             let message = format!(
-                "{minion} is not accepted, or has never attached: see `saltern minion list`"
+                "minion {minion} has no pillar because it is not accepted or has never connected; \
+                 check `saltern minion list`"
             );
             return Err(ApiError::new(ApiErrorCode::NotFound, message));
         }
@@ -98,7 +99,8 @@ impl Pillars {
             environment.as_ref(),
         );
         let absent = format!(
-            "the pillar of {minion} has no key '{:.200}': see `saltern pillar show {minion}`",
+            "key '{:.200}' not found in the pillar of {minion}; see the whole pillar with \
+             `saltern pillar show {minion}`",
             key.as_deref().unwrap_or("")
         );
         let view = self
@@ -133,14 +135,16 @@ impl Pillars {
 
             // Warn that this top file takes effect only if an admin selects the environment.
             errors.push(format!(
-                "this top.sls counts only with pillarenv={environment} of an admin: \
-                 name {environment} in that of base, or see pillar_merge_top_files"
+                "the top.sls of pillar environment {environment} is ignored unless an admin \
+                 passes pillarenv={environment}; add {environment} to the top.sls of base, or see \
+                 pillar_merge_top_files"
             ));
         }
 
         if skipped > 0 {
             errors.push(format!(
-                "the pillar was tried for {rendered} of {} minions: `saltern doctor` tries more",
+                "the pillar was test-rendered for only {rendered} of {} minions; run `saltern \
+                 doctor` to check more",
                 rendered + skipped
             ));
         }
@@ -238,8 +242,8 @@ impl Pillars {
         let to_api_error = |error: RenderError| {
             let reason = self.message_for_non_admin(&error, minion);
             error.to_api_error(format!(
-                "the target needs the pillar of {minion}: {reason}; \
-                 mend it, or add 'and not {minion}' with -C"
+                "cannot match the target against the pillar of {minion}: {reason}; fix that, or \
+                 exclude the minion by using -C and adding 'and not {minion}'"
             ))
         };
 
@@ -259,7 +263,7 @@ impl Pillars {
             let (pillar, _large_permit) = pillar.map_err(to_api_error)?;
             let is_match = target.matches(minion, &grains, pillar).await?;
             let reason =
-                "what the target compares holds a secret, and only KEY:* can be asked of that";
+                "the pillar value contains a secret, which can only be matched with KEY:*";
             return is_match.ok_or_else(|| to_api_error(RenderError::public_error(reason)));
         }
 
@@ -319,7 +323,7 @@ impl Pillars {
                 format!(" and {} more", minions.len())
             };
             let message = if for_admin { message } else { error.without_cause(&first) };
-            report.errors.push(format!("the pillar of {first}{others} does not render: {message}"));
+            report.errors.push(format!("cannot render the pillar of {first}{others}: {message}"));
         }
 
         report

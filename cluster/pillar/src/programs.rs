@@ -41,7 +41,7 @@ impl Programs {
             let mut child = command.spawn()?;
             let timed_out = |_| {
                 Err(io::Error::other(format!(
-                    "it has not ended after {} s",
+                    "timed out after {} s",
                     PROGRAM_TIMEOUT.as_secs()
                 )))
             };
@@ -58,7 +58,7 @@ impl Programs {
         });
 
         output.map_err(|error| {
-            format!("{} on the master: {error}", command.as_std().get_program().display())
+            format!("cannot run {} on the master: {error}", command.as_std().get_program().display())
         })
     }
 
@@ -72,9 +72,9 @@ impl Programs {
 
         let details = match stderr.len() {
             ..=STDERR_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
-            bytes => format!("it wrote {bytes} bytes of errors"),
+            bytes => format!("its error output is too long to show ({bytes} bytes)"),
         };
-        Err(format!("{} ended with {status}: {details}", command.as_std().get_program().display()))
+        Err(format!("{} failed on the master ({status}): {details}", command.as_std().get_program().display()))
     }
 
     /// Performs an HTTP GET with `curl`, and returns the status code and the body. `options` are
@@ -129,7 +129,7 @@ async fn read_bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<
         && stream.take(PILLAR_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).await?
             > PILLAR_BYTES_MAX
     {
-        return Err(io::Error::other(format!("it writes more than {PILLAR_BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!("its output exceeds the limit of {PILLAR_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }

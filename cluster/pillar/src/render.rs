@@ -112,7 +112,8 @@ impl Rendering {
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported_grains(&grains) {
-            return Err(RenderError::Later(format!("{minion} has not reported its grains yet")));
+            return Err(RenderError::Later(format!("minion {minion} has not reported its grains yet; try again once \
+                                 it has connected")));
         }
 
         // Overwrite the id and labels, so that the minion cannot forge them.
@@ -259,7 +260,7 @@ impl Rendering {
         // If the repository failed, the fault is this master's, and the result cannot be trusted.
         if self.host.snapshot.is_damaged() {
             return Err(RenderError::Later(
-                "this master cannot read its copy of the pillar: ask another one".into(),
+                "this master cannot read its copy of the pillar files; use another master".into(),
             ));
         }
 
@@ -341,7 +342,8 @@ impl Rendering {
         let encoded = encode(&pillar);
         if encoded.len() > PILLAR_BYTES_MAX {
             let cause = format!(
-                "it has {} bytes, the limit is {PILLAR_BYTES_MAX}: serve large data as files",
+                "the pillar has {} bytes, which exceeds the limit of {PILLAR_BYTES_MAX}; serve \
+                 large data as salt:// files instead",
                 encoded.len()
             );
             return Err(RenderError::public_error(cause));

@@ -52,7 +52,7 @@ impl Pillars {
 
         part.map_err(|error| match &error {
             RenderError::Later(cause) => {
-                tracing::debug!(%minion, cause, "a pillar has to wait");
+                tracing::debug!(%minion, cause, "cannot render a minion's pillar yet; the minion will retry");
                 CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
             }
             RenderError::Broken { .. } => {
@@ -207,8 +207,8 @@ impl Pillars {
             (Ok(_) | Err(RenderError::Broken { .. }), Ok(_) | Err(RenderError::Broken { .. })) => {
                 let jid = job.jid;
                 Err(RenderError::public_error(format!(
-                    "both the pillar tree and this minion's grains have changed since the job \
-                     {jid} was opened: start it again"
+                    "cannot render the pillar for job {jid}: both the pillar files and this \
+                     minion's grains have changed since the job was submitted; run the job again"
                 )))
             }
         }
@@ -252,7 +252,8 @@ impl Pillars {
         };
         job.ok_or_else(|| {
             RenderError::public_error(format!(
-                "the job {jid} is not open for this minion: start it again"
+                "cannot render the pillar for job {jid}: the job is no longer open for this \
+                 minion; run the job again"
             ))
         })
     }

@@ -97,7 +97,8 @@ impl Tree for Snapshot {
         let infos = self.checked(repository.infos(&[id]))?;
         if infos.iter().flatten().any(|info| info.size > PILLAR_BYTES_MAX as u64) {
             return Err(io::Error::other(format!(
-                "{path} has more than {PILLAR_BYTES_MAX} bytes: serve it as a file"
+                "pillar file {path} exceeds the limit of {PILLAR_BYTES_MAX} bytes; serve large \
+                 data as salt:// files instead"
             )));
         }
 

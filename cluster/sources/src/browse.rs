@@ -131,7 +131,8 @@ impl Browser<'_> {
             });
 
             if let Err(failure) = copied.await {
-                tracing::warn!(%failure, "a file was not sent to its end");
+                tracing::warn!(%failure, "a client's download of a file was interrupted; the client must \
+                                 request the file again");
             }
             drop(slot);
         };
@@ -194,7 +195,7 @@ impl Browser<'_> {
             Some(at) if log.iter().all(|other| *other == log[at] || !has_prefix(other)) => {
                 Ok((log[at], log.get(at + 1).copied()))
             }
-            _ => Err(self.not_found(&format!("single revision {digits:?}"), "log")),
+            _ => Err(self.not_found(&format!("unique revision starting with {digits:?}"), "log")),
         }
     }
 
@@ -208,7 +209,8 @@ impl Browser<'_> {
         let Self { tree, environment, .. } = self;
         ApiError::new(
             ApiErrorCode::NotFound,
-            format!("{tree}/{environment} has no {what}: see `saltern files {subcommand}`"),
+            format!("{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see \
+                     what exists"),
         )
     }
 }

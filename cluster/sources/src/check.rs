@@ -83,7 +83,8 @@ impl BuiltRevision {
             if candidate.clock.monotonic() >= deadline {
                 let seconds = CHECK_TIMEOUT.as_secs();
                 warnings.push(format!(
-                    "{path} and the files after it are not checked: the check took {seconds} s"
+                    "{path} and the remaining files were not checked for errors, because the \
+                     check timed out after {seconds} s"
                 ));
                 break;
             }
@@ -143,7 +144,8 @@ impl Candidate {
                 entry.kind.is_file() && checked.listing.get(*path) != Some(entry)
             });
             let warn = |(path, _)| {
-                format!("{path} is hidden by an earlier source: see `saltern files environments`")
+                format!("{path} is not served, because a source with higher priority has a file \
+                         with the same path; list the sources with `saltern files environments`")
             };
             warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
         }
@@ -164,7 +166,7 @@ impl Candidate {
             let is_sls = path.ends_with(".sls") && !is_exempt();
             if is_sls && *size > SLS_BYTES_MAX {
                 warnings.push(format!(
-                    "{path} is not checked: it has more than {} KiB",
+                    "{path} was not checked for syntax errors, because it is larger than {} KiB",
                     SLS_BYTES_MAX >> 10
                 ));
                 warnings.truncate(FINDINGS_MAX);
@@ -186,7 +188,8 @@ impl Candidate {
     ) -> std::io::Result<Option<String>> {
         if content.starts_with(LFS_POINTER.0) {
             return Ok(Some(format!(
-                "{path} is a pointer of Git LFS: run `git lfs pull`, then `saltern files push`"
+                "{path} is a Git LFS pointer instead of the file's content; run `git lfs pull`, \
+                 then `saltern files push`"
             )));
         }
 

@@ -248,8 +248,8 @@ impl Followers {
             for Source { kind, name, .. } in record.current.sources.iter().filter(is_unconfigured) {
                 let removal = removal_command(tree, &record.name, *kind);
                 orphans.push(invalid(format!(
-                    "{name} is served, but this master does not follow it: add its key, \
-                     or run `{removal}`"
+                    "{name} is still served but no longer updated, because it is not in this \
+                     master's configuration; configure it again, or remove it with `{removal}`"
                 )));
             }
         }

@@ -295,8 +295,8 @@ impl Sources {
 
         let kind = kind.as_str();
         Err(invalid(format!(
-            "no master has the source `{kind}` any more: bring it to this master too, \
-             or use `saltern files remove`"
+            "no master has the files of this environment's `{kind}` source any more; push that \
+             source again to this master, or remove it with `saltern files remove`"
         )))
     }
 
@@ -349,7 +349,8 @@ impl Sources {
 
         let who = &reader.actor.name;
         let message = format!(
-            "{who} may not read the tree {tree}: ask an admin for a token with --push {tree}/base"
+            "{who} is not allowed to read the {tree} tree; ask an admin for a token with --push \
+             {tree}/base"
         );
         self.consensus()
             .audit_denied_request(
@@ -487,7 +488,7 @@ async fn acquire_transfer_slot(slots: &WorkSlots, caller: &Pusher) -> Result<Wor
 fn busy() -> ApiError {
     ApiError::new(
         ApiErrorCode::Busy,
-        "this master has too many transfers of files: try again, or ask another",
+        "this master is handling too many file transfers; try again, or use another master",
     )
 }
 
@@ -499,17 +500,19 @@ pub(crate) fn concurrent_change_error(
     current: Option<&FileRevision>,
 ) -> ApiError {
     let by = current
-        .map(|current| format!(" ({} moved it to {})", current.by, current.commit.short()))
+        .map(|current| format!(" ({} changed it to revision {})", current.by, current.commit.short()))
         .unwrap_or_default();
     let message = format!(
-        "another change of {tree}/{environment} came first{by}: look at that one, then push again"
+        "environment {tree}/{environment} was changed at the same time{by}, so your change was \
+         not made; review `saltern files log`, then push again"
     );
     ApiError::new(ApiErrorCode::Conflict, message)
 }
 
 pub(crate) fn no_environment(tree: TreeKind, environment: &Environment) -> ApiError {
     let message = format!(
-        "there is no environment {tree}/{environment}: `saltern files environments` lists them"
+        "environment {tree}/{environment} not found; list the environments with `saltern files \
+         environments`"
     );
     ApiError::new(ApiErrorCode::NotFound, message)
 }
@@ -547,5 +550,6 @@ pub(crate) fn as_git_repository(
     repository: &Arc<dyn Repository>,
 ) -> Result<&GitRepository, RepositoryError> {
     GitRepository::downcast(&**repository)
-        .ok_or_else(|| RepositoryError::Io("this master does not keep files in git".into()))
+        .ok_or_else(|| RepositoryError::Io("this master's files are not stored in a git repository; this is \
+                                 a bug".into()))
 }

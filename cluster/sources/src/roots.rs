@@ -136,8 +136,9 @@ impl RootsWatcher {
             .find(|name| **name != self.master && member_id(sources.consensus(), name).is_some());
         let Some(other) = other else { return Ok(()) };
         Err(invalid(format!(
-            "the master {other} watches this environment: remove the key here; \
-             or remove it there, and run `{}`",
+            "master {other} already publishes its directories to this environment, and only one \
+             master can; remove the environment from this master's configuration, or remove it \
+             from that master's and run `{}`",
             removal_command(self.tree, &self.environment, SourceKind::Roots)
         )))
     }
@@ -185,7 +186,8 @@ impl RootsWatcher {
             }
             scans = next;
         }
-        Err(invalid("its files keep changing: name logs and the like in file_ignore_glob"))
+        Err(invalid("cannot publish the directories because their files keep changing; exclude \
+                     logs and similar files with file_ignore_glob"))
     }
 
     /// Stores each scanned directory as a git commit (a layer) and publishes these in place of
@@ -206,7 +208,7 @@ impl RootsWatcher {
             return if current_sources.is_empty() {
                 Ok(current_sources)
             } else {
-                Err(emptied("every directory"))
+                Err(emptied("every configured directory"))
             };
         }
 
@@ -285,7 +287,8 @@ impl RootsWatcher {
 
 /// Builds the error for a watched directory that has become empty.
 fn emptied(what: &str) -> ApiError {
-    invalid(format!("{what} is empty: put its files back, or leave a file such as .keep in it"))
+    invalid(format!("{what} is empty, so the previous files are still served; restore the files, \
+                     or create a file such as .keep to publish an empty directory"))
 }
 
 /// Returns the command line with which an operator removes the sources of `kind` from an

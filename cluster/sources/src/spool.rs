@@ -122,7 +122,8 @@ impl<'a> SpaceAllowance<'a> {
         let disk = self.sources.consensus().space().disk_space();
         if bytes > disk.free_bytes.saturating_sub(disk.reserve_bytes) {
             let message = format!(
-                "this master has no room for {bytes} bytes of files: free space on its disk"
+                "this master does not have enough disk space for {bytes} bytes of files; free \
+                 some space on its disk"
             );
             return Err(ApiError::new(ApiErrorCode::Busy, message));
         }
@@ -171,18 +172,18 @@ impl<'a> SpaceAllowance<'a> {
         let Self { sources, tree, .. } = *self;
         sources.files.request_collection(tree);
 
-        let remedy = "take large files out of trees and their history, remove environments, \
+        let remedy = "remove large files from the trees and their history, remove environments, \
                       or raise repository_mib";
         match &self.share {
             Some(TokenShare { name, used_bytes, bytes_max }) => invalid(format!(
-                "token {name:?} would exceed its share of {} MiB of the repository of {tree}, \
-                 of which it uses {} MiB, with refused and removed pushes until the next clean-up: \
+                "token {name:?} would exceed its quota of {} MiB in the {tree} repository (it \
+                 uses {} MiB, which includes refused and removed pushes until the next clean-up); \
                  {remedy}",
                 bytes_max >> 20,
                 used_bytes.load(Ordering::Relaxed) >> 20
             )),
             None => invalid(format!(
-                "the repository of {tree} would exceed {} MiB: {remedy}",
+                "the {tree} repository would exceed the limit of {} MiB; {remedy}",
                 sources.config.repository_bytes_max >> 20
             )),
         }
@@ -241,7 +242,7 @@ pub(crate) async fn read_part(
     let mut part = Vec::new();
     match tokio::time::timeout(PART_TIMEOUT, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),
-        Ok(Err(_)) | Err(_) => Err(invalid("the request broke off or stalled: try again")),
+        Ok(Err(_)) | Err(_) => Err(invalid("the upload to the master was interrupted or timed out; try again")),
     }
 }
 

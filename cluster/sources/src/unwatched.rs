@@ -49,8 +49,8 @@ impl UnwatchedRoots {
         let key = configuration_key(self.tree);
         if self.is_member {
             format!(
-                "start {master} again. If it is lost, run `saltern cluster remove {master}` and \
-                 set `{key}` on another master"
+                "restart master {master}; if it is permanently lost, run `saltern cluster remove \
+                 {master}` and set `{key}` on another master"
             )
         } else {
             let removal = removal_command(self.tree, &self.environment, SourceKind::Roots);
@@ -66,10 +66,11 @@ impl fmt::Display for UnwatchedRoots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { master, environment, .. } = self;
         let key = configuration_key(self.tree);
-        let reason = if self.is_member { "does not answer" } else { "is no longer in the cluster" };
+        let reason = if self.is_member { "is not responding" } else { "is no longer in the cluster" };
         write!(
             f,
-            "{key} of {environment}: edits are not published, because the master {master} {reason}"
+            "{key} of {environment}: edits are not published, because master {master}, which \
+             watches the directories, {reason}"
         )
     }
 }

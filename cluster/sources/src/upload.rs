@@ -74,7 +74,8 @@ pub async fn receive(
     let forced = authorize_upload(sources, pusher, tree, &environment).await?;
     if count as usize > OBJECTS_MAX {
         return Err(invalid(format!(
-            "{count} objects are too many: a tree has at most {TREE_FILES_MAX} files"
+            "the push has {count} objects, but a tree is limited to {TREE_FILES_MAX} files; \
+             remove some files, or skip them with --exclude"
         )));
     }
 
@@ -102,7 +103,7 @@ pub async fn receive(
             .first()
         {
             Some(id) => {
-                Err(RepositoryError::Refused(format!("the push lacks the object {id}: push again")))
+                Err(RepositoryError::Refused(format!("the push is incomplete: object {id} is missing; push again")))
             }
             None => layer::from_root(&**repository, root),
         }

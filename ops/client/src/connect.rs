@@ -3,6 +3,7 @@
 //! Connections are not reused, because masters limit their number and an operator's program sends
 //! few requests. A connection's task ends when its [`Reply`] is dropped.
 
+use saltern_wire::time::human;
 use crate::AttemptError;
 use crate::server::{Server, Token};
 use bytes::Bytes;
@@ -91,9 +92,9 @@ impl Reply {
     pub async fn bytes(self, bytes_max: usize, timeout: Duration) -> Result<Bytes, AttemptError> {
         match tokio::time::timeout(timeout, Limited::new(self.body, bytes_max).collect()).await {
             Ok(Ok(collected)) => Ok(collected.to_bytes()),
-            Ok(Err(error)) => Err(unreachable(format!("the answer broke off: {error}"), true)),
+            Ok(Err(error)) => Err(unreachable(format!("the response was interrupted: {error}"), true)),
             Err(_) => Err(unreachable(
-                format!("the answer did not end within {} s", timeout.as_secs()),
+                format!("timed out after {} s while reading the response", timeout.as_secs()),
                 true,
             )),
         }
@@ -142,7 +143,7 @@ pub(crate) async fn send_stream(
             // Errors in this arm occur before any part of the request is sent.
             let sent = false;
             let name = ServerName::try_from(address.host().to_owned())
-                .map_err(|_| unreachable("the host is not a name that TLS knows".into(), sent))?;
+                .map_err(|_| unreachable("invalid host name for a TLS connection".into(), sent))?;
             let connector = tokio_rustls::TlsConnector::from(tls.clone());
             let open = async {
                 let stream = TcpStream::connect((address.host(), address.port())).await?;
@@ -174,7 +175,7 @@ async fn connect_with_timeout<S>(
             forbidden: error.kind() == io::ErrorKind::PermissionDenied,
         }),
         Err(_) => Err(unreachable(
-            format!("no connection within {} ms", CONNECT_TIMEOUT.as_millis()),
+            format!("timed out after {} while connecting", human(CONNECT_TIMEOUT)),
             false,
         )),
     }
@@ -219,7 +220,7 @@ where
         }
         Ok(Err(error)) => Err(from_hyper_error(&error, sent)),
         Err(_) => Err(unreachable(
-            format!("no answer within {} ms", FIRST_BYTE_TIMEOUT.as_millis()),
+            format!("timed out after {} while waiting for a response", human(FIRST_BYTE_TIMEOUT)),
             sent,
         )),
     }
@@ -268,7 +269,8 @@ fn build_http_request(
     // Marking the credentials as sensitive keeps them out of debug output.
     if let Some(authorization) = authorization {
         let mut value = HeaderValue::try_from(authorization).map_err(|error| {
-            AttemptError::Malformed(format!("the token does not fit a header: {error}"))
+            AttemptError::Malformed(format!("the API token contains characters that are invalid in an HTTP \
+                                 header: {error}"))
         })?;
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);
@@ -276,7 +278,7 @@ fn build_http_request(
 
     let body = Full::new(api_request.body.clone().unwrap_or_default());
     builder.body(body).map_err(|error| {
-        AttemptError::Malformed(format!("{:?} is malformed: {error}", api_request.target))
+        AttemptError::Malformed(format!("invalid API request for {:?}: {error}", api_request.target))
     })
 }
 

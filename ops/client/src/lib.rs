@@ -78,7 +78,7 @@ pub enum ClientError {
     },
     /// The Unix sockets exist, but this user has no permission to connect to them.
     #[error(
-        "this user may not use the masters' sockets:{}\n\
+        "this user is not allowed to connect to the master's socket:{}\n\
          Run as root, or join the group that owns the socket.",
         format_server_errors(.tried)
     )]
@@ -94,8 +94,8 @@ pub enum ClientError {
     },
     /// The server's response does not follow the API.
     #[error(
-        "{server} does not answer as a saltern-master does: {cause}; \
-         check the address, and that both sides have the same version"
+        "unexpected response from {server}: {cause}; check that the address is that of a Saltern \
+         master's API, and that both sides have the same version"
     )]
     Malformed {
         /// The address of the server.
@@ -364,7 +364,7 @@ impl Client {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
             failure: ApiError::new(
                 ApiErrorCode::Invalid,
-                format!("the request cannot be written as JSON: {error}"),
+                format!("cannot encode the request as JSON: {error}"),
             ),
         })?;
 
@@ -514,7 +514,7 @@ impl Client {
                 Some((index, Err(error))) => tried.push((self.servers[index].to_string(), error)),
                 None if untried.is_empty() => {
                     // Give up on the silent servers, which may have received the request.
-                    let cause = "it is silent".to_owned();
+                    let cause = "timed out waiting for a response".to_owned();
                     tried.push((
                         "others".into(),
                         AttemptError::Unreachable { cause, sent: true, forbidden: false },
@@ -563,9 +563,9 @@ fn summarize_errors(
     // An unknown outcome has priority, because the operator must not assume that the write failed.
     if let Some(request) = maybe_written {
         let message = format!(
-            "the outcome is unknown, it may or may not have been written:{}\n\
-             Repeat the same command with --request-id {request} to find out; \
-             it is not carried out twice.",
+            "the outcome is unknown: the change may or may not have been made:{}\n\
+             Repeat the same command with --request-id {request} to find out; the change is never \
+             made twice.",
             format_server_errors(&causes)
         );
         return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
@@ -580,7 +580,7 @@ fn summarize_errors(
     if let Some(code) = refused {
         let message = match tried.as_slice() {
             [(_, AttemptError::Refused(failure))] => failure.message.clone(),
-            _ => format!("no master could do it:{}", format_server_errors(&causes)),
+            _ => format!("the request failed on every master:{}", format_server_errors(&causes)),
         };
         return ClientError::Refused { failure: ApiError::new(code, message) };
     }
@@ -608,15 +608,16 @@ fn no_response_message(tried: &[(String, String)], connected: bool) -> String {
     let tried = format_server_errors(tried);
     if connected {
         return format!(
-            "no master answered:{tried}\n\
-             A master took the question and is busy, frozen or gone: ask again, \
-             or name others with --server or SALTERN_SERVER."
+            "no master responded:{tried}\n\
+             A master received the request, but is overloaded, frozen or has stopped. Try again, \
+             or specify other masters with --server or SALTERN_SERVER."
         );
     }
 
     format!(
         "no master is reachable:{tried}\n\
-         Start saltern-master on this machine, or name masters with --server or SALTERN_SERVER."
+         Start saltern-master on this machine, or specify masters with --server or \
+         SALTERN_SERVER."
     )
 }
 

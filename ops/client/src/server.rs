@@ -30,14 +30,17 @@ pub enum ServerAddress {
 pub enum ServerError {
     /// The address uses plain `http`, which the API does not support.
     #[error(
-        "{0:?}: the API is never served without TLS; write https://HOST:{API_PORT} or unix:///PATH"
+        "invalid master address {0:?}: the API requires TLS; use https://HOST:{API_PORT} or \
+         unix:///PATH"
     )]
     PlainHttp(String),
     /// The path of the Unix socket is relative.
-    #[error("{0:?}: the socket's path must begin with '/'; write unix:///PATH")]
+    #[error("invalid master address {0:?}: the socket's path must begin with '/'; use \
+             unix:///PATH")]
     Relative(String),
     /// A path, query or fragment follows the host and port.
-    #[error("{0:?}: nothing may follow the port; write https://HOST:{API_PORT}")]
+    #[error("invalid master address {0:?}: nothing is allowed after the port; use \
+             https://HOST:{API_PORT}")]
     TrailingPath(String),
     /// The host or port is invalid.
     #[error(transparent)]
@@ -192,7 +195,7 @@ mod tests {
         for (text, part) in [
             ("http://m1", "TLS"),
             ("unix://run/x", "unix:///PATH"),
-            ("https://m1/v1", "follow the port"),
+            ("https://m1/v1", "allowed after the port"),
             ("m1:notaport", "port"),
             ("", "host"),
         ] {

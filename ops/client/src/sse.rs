@@ -30,10 +30,10 @@ pub struct Event {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EventsError {
     /// The stream ended, broke or fell silent. The caller may resume it on another server.
-    #[error("the stream broke off: {0}")]
+    #[error("the event stream from the master was interrupted: {0}")]
     Broken(String),
     /// An event is larger than [`EVENT_BYTES_MAX`].
-    #[error("an event is larger than {EVENT_BYTES_MAX} bytes")]
+    #[error("an event from the master exceeds the limit of {EVENT_BYTES_MAX} bytes")]
     Large,
 }
 
@@ -125,10 +125,10 @@ impl Events {
             let chunk = match tokio::time::timeout(SILENCE_MAX, self.reply.chunk()).await {
                 Ok(Some(Ok(chunk))) => chunk,
                 Ok(Some(Err(error))) => return Err(EventsError::Broken(error_message(error))),
-                Ok(None) => return Err(EventsError::Broken("it ended".into())),
+                Ok(None) => return Err(EventsError::Broken("the master closed it".into())),
                 Err(_) => {
                     return Err(EventsError::Broken(format!(
-                        "silent for {} s",
+                        "timed out after {} s without data",
                         SILENCE_MAX.as_secs()
                     )));
                 }

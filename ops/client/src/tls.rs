@@ -57,7 +57,7 @@ impl Trust<'_> {
         }
 
         if fingerprints.is_empty() {
-            Err(file_error("it holds no certificate of an ed25519 key".into()))
+            Err(file_error("it contains no certificate with an ed25519 key".into()))
         } else {
             Ok(fingerprints)
         }
@@ -68,7 +68,8 @@ impl Trust<'_> {
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The CA file cannot be read or has no usable certificate.
-    #[error("{path}: {cause}; give a PEM file with the cluster's CA certificate")]
+    #[error("cannot use the CA file {path}: {cause}; specify a PEM file with the cluster's CA \
+             certificate")]
     File {
         /// The path of the file.
         path: String,
@@ -118,7 +119,7 @@ fn read_root_store(path: &Path) -> Result<RootCertStore, TrustError> {
         let certificate = certificate.map_err(|error| file_error(error.to_string()))?;
         roots.add(certificate).map_err(|error| file_error(error.to_string()))?;
     }
-    if roots.is_empty() { Err(file_error("it holds no certificate".into())) } else { Ok(roots) }
+    if roots.is_empty() { Err(file_error("it contains no certificate".into())) } else { Ok(roots) }
 }
 
 /// A clock for certificate validation that always returns 2030-01-01, which is within the validity

@@ -73,7 +73,8 @@ impl Client {
             }
             Err(error) if error.may_have_written() => {
                 let message = format!(
-                    "the outcome is unknown, {server} did not confirm it: repeat the command"
+                    "the outcome is unknown: {server} did not confirm the upload; repeat the \
+                     command"
                 );
                 Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
             }
@@ -94,7 +95,7 @@ async fn until_silent(server: &Server) -> AttemptError {
             misses + 1
         };
     }
-    AttemptError::Unreachable { cause: "it is silent".into(), sent: true, forbidden: false }
+    AttemptError::Unreachable { cause: "the master stopped responding during the upload".into(), sent: true, forbidden: false }
 }
 
 /// Builds a request without a body, a request id or a deadline.

@@ -541,7 +541,8 @@ impl Proposer {
                 tracing::warn!(
                     %cause,
                     items = batch.len(),
-                    "a batch was rejected; proposing its items one by one"
+                    "the cluster rejected a batch of data from minions; retrying each item \
+                     separately, no action is needed"
                 );
 
                 for waiting in batch {
@@ -577,7 +578,8 @@ impl Proposer {
             tracing::error!(
                 %revision,
                 count = has_own_verdict.len(),
-                "unexpected reply to a batch"
+                "unexpected reply to a batch of data from minions, which is a bug; the minions \
+                 will retry"
             );
             return Err(CallError::Unknown);
         };
@@ -613,7 +615,8 @@ pub fn to_call_result(
 /// Logs that a table cannot be read, and returns `Busy`. The fault is this master's, so the minion
 /// should keep its data and retry.
 pub(crate) fn unreadable_table_error(error: &StoreError) -> CallError {
-    tracing::error!(%error, "cannot read a table of the replicated state");
+    tracing::error!(%error, "cannot read the cluster state to serve a minion, which will retry; \
+                             check this master's disk");
     CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
 }
 

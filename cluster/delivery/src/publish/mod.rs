@@ -87,7 +87,8 @@ pub fn start(
     cancel: CancellationToken,
 ) {
     let Some(admitted) = sessions.take_admitted() else {
-        tracing::error!("publishing was started twice: the first one goes on");
+        tracing::error!("the job publisher was started twice, which is a bug; ignoring the second \
+                         start");
         return;
     };
     let publishing = PublishTask::new(replica, io, publisher, sessions);
@@ -199,7 +200,8 @@ impl PublishTask {
             match received {
                 Ok(entry) => self.handle_entry(&entry),
                 Err(RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "publishing fell behind: reading the tables anew");
+                    tracing::warn!(missed, "the job publisher fell behind the Raft log; reloading the open \
+                                 jobs, no action is needed");
                     self.reload_from_tables();
 
                     // A missed entry may have revoked a minion's key.
@@ -251,7 +253,8 @@ impl PublishTask {
                     }
                 }
                 Effect::SnapshotInstalled => {
-                    tracing::info!("a snapshot took the place of the tables: reading them anew");
+                    tracing::info!("a Raft snapshot replaced the cluster state; reloading the open \
+                                 jobs, no action is needed");
                     self.reload_from_tables();
 
                     // The snapshot may include the revocation of a minion's key.
@@ -293,7 +296,7 @@ impl PublishTask {
             tracing::info!(
                 minion = %record.minion,
                 standing = ?status,
-                "a session ends with its key"
+                "disconnecting a minion because its key is no longer accepted"
             );
         }
 
@@ -321,7 +324,8 @@ impl PublishTask {
         let job = match signed.decode_unverified() {
             Ok(job) => job,
             Err(error) => {
-                tracing::error!(%jid, %error, "a job in the log cannot be read");
+                tracing::error!(%jid, %error, "cannot decode a job in the Raft log, so it is not sent to \
+                                 minions; this is a bug or corrupt data");
                 return;
             }
         };
@@ -390,7 +394,8 @@ impl PublishTask {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
             Err(error) => {
-                tracing::error!(jid = %due.jid, %error, "an open job cannot be read");
+                tracing::error!(jid = %due.jid, %error, "cannot read an open job from the cluster state, so it is not \
+                                 sent to minions; check this master's disk");
                 return;
             }
         };
@@ -488,7 +493,7 @@ impl PublishTask {
         self.offer_to_newcomers(&attached);
         let round = self.round();
         for due in self.ledger.poll_overdue(&attached, &round) {
-            tracing::debug!(jid = %due.jid, minions = due.minions.len(), "offering a job again");
+            tracing::debug!(jid = %due.jid, minions = due.minions.len(), "resending a job to minions that have not accepted it yet");
             self.offer(&due);
         }
     }
@@ -502,7 +507,8 @@ impl PublishTask {
                 let before = std::mem::replace(&mut self.ledger, ledger);
                 self.ledger.inherit_newcomers(before);
             }
-            Err(error) => tracing::error!(%error, "the open jobs cannot be read"),
+            Err(error) => tracing::error!(%error, "cannot read the open jobs from the cluster state, so minions may \
+                                 miss jobs; check this master's disk"),
         }
         self.sweep();
     }
@@ -614,7 +620,8 @@ impl PublishTask {
         };
 
         if let Err(error) = &outcome {
-            tracing::error!(%error, "a frame was not published");
+            tracing::error!(%error, "cannot broadcast a message to minions; jobs are resent to \
+                                 minions that do not accept them");
         }
 
         self.sessions.rejections().count_frame(outcome.is_ok());

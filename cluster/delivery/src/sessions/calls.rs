@@ -169,7 +169,8 @@ pub(crate) async fn execute_call(
             let pillar = shared
                 .pillar
                 .as_ref()
-                .ok_or_else(|| CallError::Invalid("this master has no pillar".into()))?;
+                .ok_or_else(|| CallError::Invalid("this master cannot serve pillar data because its pillar service \
+                                 is not running; this is a bug".into()))?;
             Ok((
                 CallResponse::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?),
                 shared.replica.revision(),
@@ -213,27 +214,28 @@ fn check_item_count(len: usize, what: &str) -> Result<(), CallError> {
         return Ok(());
     }
     Err(CallError::Invalid(format!(
-        "a call carries {len} {what}, the limit is {ITEMS_MAX}: send fewer at once"
+        "the minion's request has {len} {what}, which exceeds the limit of {ITEMS_MAX}; send \
+         fewer in one request"
     )))
 }
 
 /// Validates the number, the sizes and the numbering of the return parts in a call.
 fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
-    check_item_count(parts.len(), "parts of returns")?;
+    check_item_count(parts.len(), "parts of job returns")?;
     for part in parts {
         let ReturnPart { jid, part: number, parts: count, body, .. } = part;
         if body.len() > RETURN_PART_BYTES_MAX {
             let len = body.len();
             return Err(CallError::Invalid(format!(
-                "part {number} of the return for {jid} has {len} bytes, \
-                 the limit is {RETURN_PART_BYTES_MAX}"
+                "part {number} of the return of job {jid} has {len} bytes, which exceeds the \
+                 limit of {RETURN_PART_BYTES_MAX}; this is a bug in the minion"
             )));
         }
 
         if number >= count || usize::from(*count) > PARTS_MAX {
             return Err(CallError::Invalid(format!(
-                "part {number} of {count} of the return for {jid} cannot be; \
-                 there are at most {PARTS_MAX}, from 0"
+                "invalid part number {number} of {count} in the return of job {jid}: a return has \
+                 at most {PARTS_MAX} parts, numbered from 0; this is a bug in the minion"
             )));
         }
     }
@@ -248,17 +250,19 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
         if function.is_empty() || function.len() > FUNCTION_NAME_BYTES_MAX {
             let shown: String = function.chars().take(80).collect();
             return Err(CallError::Invalid(format!(
-                "{shown:?} is no mine function: use 1 to {FUNCTION_NAME_BYTES_MAX} bytes"
+                "invalid mine function name {shown:?}; use a name of 1 to \
+                 {FUNCTION_NAME_BYTES_MAX} bytes"
             )));
         }
 
         check_depth(value).map_err(|error| {
-            CallError::Invalid(format!("the mine value of {function}: {error}"))
+            CallError::Invalid(format!("invalid mine value of {function}: {error}"))
         })?;
         let len = value.as_ref().map_or(0, |value| value.to_string().len());
         if len > MINE_VALUE_BYTES_MAX {
             return Err(CallError::Invalid(format!(
-                "the mine value of {function} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}"
+                "the mine value of {function} has {len} bytes, which exceeds the limit of \
+                 {MINE_VALUE_BYTES_MAX}; make the function return less data"
             )));
         }
     }
@@ -269,11 +273,12 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
 /// Validates the nesting depth and the total size of a minion's grains.
 fn check_facts(facts: &Map) -> Result<(), CallError> {
     check_depth(facts.values())
-        .map_err(|error| CallError::Invalid(format!("the grains: {error}")))?;
+        .map_err(|error| CallError::Invalid(format!("invalid grains: {error}")))?;
     let len = serde_json::to_vec(facts).map_or(usize::MAX, |bytes| bytes.len());
     if len > FACTS_BYTES_MAX {
         return Err(CallError::Invalid(format!(
-            "the grains have {len} bytes, the limit is {FACTS_BYTES_MAX}"
+            "the minion's grains have {len} bytes, which exceeds the limit of {FACTS_BYTES_MAX}; \
+             remove large custom grains"
         )));
     }
     Ok(())
@@ -348,7 +353,7 @@ mod tests {
         };
 
         assert!(
-            reason.contains("the mine value of f: a value exceeds the limit of 64 levels"),
+            reason.contains("invalid mine value of f: a value exceeds the limit of 64 levels"),
             "{reason}"
         );
         let Err(CallError::Invalid(reason)) =
@@ -356,7 +361,7 @@ mod tests {
         else {
             panic!("the deeply nested grains were accepted")
         };
-        assert!(reason.contains("the grains: a value exceeds the limit of 64 levels"), "{reason}");
+        assert!(reason.contains("invalid grains: a value exceeds the limit of 64 levels"), "{reason}");
     }
 
     #[test]

@@ -36,9 +36,11 @@ pub(super) fn compare<'a>(
 /// Marks the minion's key as cloned in the replicated state, which ends its sessions on every
 /// master. A failure is only logged, because the minion's next ping triggers another attempt.
 pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_key: PublicKey) {
-    tracing::warn!(%minion, "two machines work under the key of this minion");
+    tracing::warn!(%minion, "two machines are using this minion's key; blocking the key, see \
+                             runbook/suspicious-minion.md in the documentation");
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });
     if let Err(refusal) = to_call_result(replica.propose(ProposeRequest::control(command)).await) {
-        tracing::warn!(%refusal, "the key of a cloned minion is not marked yet");
+        tracing::warn!(%refusal, "cannot block a minion key that two machines are using; retrying \
+                                 at the minion's next ping");
     }
 }

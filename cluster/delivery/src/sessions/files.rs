@@ -50,7 +50,8 @@ pub(super) async fn answer(
             tracing::debug!(
                 minion = %caller.minion,
                 cause,
-                "a minion is sent to another master for its files"
+                "this master cannot serve the files that a minion requested; sending the minion \
+                 to another master"
             );
 
             // Ask the minion to move to any other master (`to: None`), because this one cannot

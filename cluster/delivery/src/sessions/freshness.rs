@@ -97,7 +97,8 @@ async fn serve_proofs(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Pro
                 tracing::info!(
                     cause,
                     minions = batch.len(),
-                    "minions that start wait for a majority of the masters"
+                    "cannot confirm the master list with a majority of the masters; starting \
+                     minions wait and retry"
                 )
             }
         }
@@ -110,7 +111,7 @@ async fn sign(
     replica: &dyn Replica,
     tree: &NonceTree,
 ) -> Result<Signed<FreshnessStatement>, String> {
-    let master_list = replica.tables().master_list().ok_or("there is no cluster yet")?;
+    let master_list = replica.tables().master_list().ok_or("the cluster is not initialised yet")?;
     let master_list = master_list.decode_unverified().map_err(|error| error.to_string())?;
     let cluster = master_list.cluster;
     let master_list = (master_list.generation, master_list.version);

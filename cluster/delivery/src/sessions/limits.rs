@@ -122,7 +122,9 @@ pub fn reason_to_reject_key(
     if tables.key(minion).is_some() {
         let denied = tables.denied_of(minion).map_or(0, |denied| denied.len());
         return (denied >= DENIED_KEYS_PER_ID_MAX).then(|| {
-            format!("the id belongs to another key, and {denied} more were denied for it already")
+            format!("another key is already registered for this minion id, and the id has reached \
+                     the limit of {denied} denied keys; delete unused keys with `saltern key \
+                     delete`")
         });
     }
 

@@ -59,6 +59,7 @@ pub use queue::QueueState;
 pub use roster::{Roster, SessionCounts};
 pub use slots::SlotCounts;
 
+use saltern_wire::time::human_millis;
 use crate::inbox::Inbox;
 use crate::presence::Presence;
 use crate::sessions::flow_control::FlowControl;
@@ -131,7 +132,8 @@ const STANDBY_RETRY_AFTER_MS: u64 = 60_000;
 
 /// The message with which a minion's standby session (a spare connection for failover) is rejected
 /// for lack of capacity.
-const NO_STANDBY: &str = "this master keeps its places for minions that work through it";
+const NO_STANDBY: &str = "this master has no spare capacity for standby (failover) connections; \
+                          the minion's main connection is not affected";
 
 /// The time in milliseconds after which a minion should retry if this master cannot serve it now.
 pub(crate) const RETRY_AFTER_MS: u64 = 2_000;
@@ -405,7 +407,8 @@ impl Sessions {
             let key_status = match self.shared.key_status(&session.minion, &session.public_key) {
                 Ok(key_status) => key_status,
                 Err(error) => {
-                    tracing::error!(minion = %session.minion, %error, "a key cannot be read");
+                    tracing::error!(minion = %session.minion, %error, "cannot read the key of a connected minion from the cluster \
+                                 state; check this master's disk");
                     continue;
                 }
             };
@@ -485,7 +488,7 @@ impl SessionsState {
         let now = self.io.clock.monotonic();
         if !self.limits().attach(served.public_key, now) {
             self.rejections.count_and_report(Reason::AttachRate, served.minion.as_str());
-            return Err("this minion attaches too often");
+            return Err("this minion reconnects too often; try again later");
         }
 
         let accepted = matches!(
@@ -498,7 +501,8 @@ impl SessionsState {
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
-                return Err("only an accepted minion has a second session");
+                return Err("a minion cannot open a standby (failover) connection until its key is \
+                            accepted");
             }
             return standby::fits(counts, self.capacity).then_some(()).ok_or(NO_STANDBY);
         }
@@ -508,7 +512,8 @@ impl SessionsState {
             counts.attached.saturating_sub(counts.accepted).saturating_sub(counts.standby);
         if !accepted && unaccepted >= STRANGER_SESSIONS_MAX {
             self.rejections.count_and_report(Reason::UnacceptedSessions, limits::source_of(peer));
-            return Err("too many minions wait for their acceptance");
+            return Err("too many connected minions are waiting for their keys to be accepted; \
+                        accept or reject them with `saltern key`");
         }
 
         Ok(())
@@ -545,27 +550,30 @@ impl SessionsState {
     /// may be shutting down, out of contact with a majority, or at its limit of sessions.
     fn reason_to_reject_sessions(&self) -> Option<String> {
         if self.closed.load(Ordering::Relaxed) {
-            return Some("this master is about to end".into());
+            return Some("this master is shutting down".into());
         }
 
         let quorum = self.replica.quorum();
         if quorum.fresh || planted::is(Planted::AuthenticateFromStaleFollower) {
             self.had_quorum_contact.store(true, Ordering::Relaxed);
         } else if !self.had_quorum_contact.load(Ordering::Relaxed) {
-            return Some("this master has had no contact to a majority since its start".into());
+            return Some("this master has not reached a majority of the masters since it started; \
+                         check `saltern cluster status`".into());
         }
 
         let limit_s = self.replica.tables().settings().auth_max_stale_seconds;
         let stale_ms = quorum.stale_ms.unwrap_or(0);
         if stale_ms > limit_s.saturating_mul(1000) {
             return Some(format!(
-                "this master lost contact to a majority {} s ago, the limit is {limit_s} s",
-                stale_ms / 1000
+                "this master lost contact with a majority of the masters {} ago, and refuses new \
+                 minions after {limit_s} s; check `saltern cluster status`",
+                human_millis(stale_ms)
             ));
         }
 
         (self.roster.counts().attached >= SESSIONS_MAX)
-            .then(|| format!("this master has its {SESSIONS_MAX} sessions"))
+            .then(|| format!("this master has reached the limit of {SESSIONS_MAX} minion \
+                              connections; use another master"))
     }
 }
 
@@ -592,7 +600,8 @@ async fn run_confirmations(
         if let Err(error) = replica.confirm(within).await {
             tracing::info!(
                 %error,
-                "minions attach on what is applied here: no majority confirms that it is the newest"
+                "cannot confirm with a majority of the masters that the cluster state is current; \
+                 checking the keys of connecting minions against this master's copy"
             );
         }
 
@@ -622,7 +631,8 @@ async fn accept_connections(
             Err(error) => {
                 tracing::error!(
                     %error,
-                    "the listener for minions is gone: this master takes no new sessions"
+                    "the listener for minions failed, so this master accepts no new minion \
+                     connections; restart this master"
                 );
                 return;
             }
@@ -666,7 +676,7 @@ async fn serve_connection(
             // Catch up with the cluster first, so that a recent revocation of the key applies.
             shared.confirm().await;
             if let Some(reason) = shared.reason_to_reject_sessions() {
-                tracing::info!(minion = %served.minion, %peer, %reason, "a minion may not attach");
+                tracing::info!(minion = %served.minion, %peer, %reason, "refused a minion's connection");
                 writer::dismiss(served, reason).await;
                 return;
             }
@@ -674,7 +684,7 @@ async fn serve_connection(
             let id = roster::SessionId(shared.next_session_id.fetch_add(1, Ordering::Relaxed));
             session::run(shared, served, session::SessionStart { attach, id, peer }, ended).await;
         }
-        Err(error) => tracing::info!(%peer, %error, "no session came to be"),
+        Err(error) => tracing::info!(%peer, %error, "handshake with a connecting minion failed"),
     }
 }
 
@@ -688,7 +698,8 @@ enum OpenError {
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The minion's first message was not `Attach`.
-    #[error("the first message of {peer} was no attach")]
+    #[error("protocol error: {peer} did not begin its connection with a minion's greeting; check \
+             that it runs saltern-minion")]
     NotAttached {
         /// The minion's network address.
         peer: String,
@@ -748,7 +759,7 @@ async fn open_session(
         }))) => {
             // Minions do this routinely when a load balancer has sent them to a master that they
             // did not want.
-            tracing::debug!(%peer, "a minion left before it attached");
+            tracing::debug!(%peer, "minion disconnected before it completed the handshake");
             Ok(None)
         }
         Ok(Err(error)) => Err(error.into()),

@@ -207,7 +207,8 @@ fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
         tracing::warn!(
             %peer,
             minions = count,
-            "a master does not answer: notifying its minions on standby here"
+            "another master is not responding; notifying its minions that have a standby \
+             connection to this master, so that they can fail over"
         );
     }
 }
@@ -267,7 +268,7 @@ async fn run_failback(consensus: &Consensus, sessions: &Sessions) {
         if due.is_empty() && unlogged_count > 0 {
             tracing::info!(
                 minions = std::mem::take(&mut unlogged_count),
-                "asked minions to fail back to this master"
+                "requested minions to move back to this master after a failover"
             );
         }
     }

@@ -127,7 +127,8 @@ impl SendQueue {
         if !self.try_enqueue(Outbound { message, since: None }, QUEUE_BYTES_MAX, permit) {
             self.mark_not_reading();
             self.end(vec![ToMinion::Bye {
-                reason: "the minion does not read what it is sent".into(),
+                reason: "the minion is not reading its messages fast enough, so the master's send \
+                         queue is full".into(),
                 retry_after_ms: 0,
             }]);
         }
@@ -291,7 +292,7 @@ impl Roster {
             if old.agent.is_unaware_of(&session.agent) {
                 messages.push(ToMinion::OtherAgent { number: session.agent.number });
             }
-            let reason = format!("{} attached again: the newer session stays", old.minion);
+            let reason = format!("minion {} opened a newer connection, which replaces this one", old.minion);
             messages.push(ToMinion::Bye { reason, retry_after_ms });
             old.send_queue.end(messages);
         }

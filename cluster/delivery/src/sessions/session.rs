@@ -131,7 +131,7 @@ pub(crate) async fn run(
         .inspect(|replaced| shared.release(replaced));
     let replaced = replaced.map(|replaced| replaced.agent);
     let role = attach.role;
-    tracing::debug!(%minion, ?role, "a minion attached");
+    tracing::debug!(%minion, ?role, "minion connected");
 
     // Build the state that the reader shares with the calls that it starts.
     let unbatched_write_permit = Semaphore::new(1);
@@ -194,7 +194,7 @@ pub(crate) async fn run(
         None => {}
     }
 
-    tracing::debug!(minion = %context.minion, "a minion left");
+    tracing::debug!(minion = %context.minion, "minion disconnected");
 }
 
 /// The identity of a connected minion, and the session state that the reader shares with the calls
@@ -326,7 +326,7 @@ impl Reader<'_> {
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(minion = %self.context.minion, %error, "a session is over");
+                        tracing::debug!(minion = %self.context.minion, %error, "connection to minion lost");
                         self.context.send_queue.end(Vec::new());
                         return;
                     }
@@ -338,7 +338,7 @@ impl Reader<'_> {
                     self.shared.rejections.count_and_report(Reason::SessionSilent, minion);
 
                     // The 0 is the delay in milliseconds before the minion may reconnect.
-                    self.end("silent for too long", 0);
+                    self.end("timed out waiting for a message from the minion", 0);
                     return;
                 }
             }
@@ -389,8 +389,9 @@ impl Reader<'_> {
             match self.shared.key_status(&self.context.minion, &self.context.public_key) {
                 Ok(key_status) => key_status,
                 Err(error) => {
-                    tracing::error!(minion = %self.context.minion, %error, "a key cannot be read");
-                    self.end("this master cannot read its tables", RETRY_AFTER_MS);
+                    tracing::error!(minion = %self.context.minion, %error, "cannot read a minion's key from the cluster state, so the minion \
+                                 is disconnected; check this master's disk");
+                    self.end("this master cannot read the cluster state; check its log", RETRY_AFTER_MS);
                     return;
                 }
             };
@@ -443,7 +444,8 @@ impl Reader<'_> {
             minion = %self.context.minion,
             peer = self.context.peer,
             ?key_status,
-            "a session ends with its key"
+            "disconnecting a minion because its key is rejected, denied, deleted or used by two \
+             machines"
         );
         end_for_key_status(self.shared, self.context, key_status);
     }
@@ -470,7 +472,7 @@ impl Reader<'_> {
         // Apply the rate limit for new keys to the minion's network, or else to its address.
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
             self.shared.rejections.count_and_report(Reason::UnacceptedRate, source);
-            self.end("too many new keys at once", RETRY_AFTER_MS);
+            self.end("too many new minion keys are being submitted at once; try again later", RETRY_AFTER_MS);
             return;
         }
 
@@ -503,7 +505,7 @@ impl Reader<'_> {
                 self.check_key_status();
             }
             FinishedWork::Submitted(Err(error)) => {
-                self.end(&format!("the key cannot be submitted: {error}"), RETRY_AFTER_MS)
+                self.end(&format!("cannot submit the minion's key to the cluster: {error}"), RETRY_AFTER_MS)
             }
             FinishedWork::Admitted(Ok(())) => {
                 self.check_for_clones();
@@ -518,7 +520,7 @@ impl Reader<'_> {
                         minion = %self.context.minion,
                         reason = reason.name(),
                         ?took,
-                        "a minion came here"
+                        "minion moved to this master"
                     );
                     self.shared.moves.count(reason, took);
                 }
@@ -529,7 +531,8 @@ impl Reader<'_> {
                 tracing::debug!(
                     minion = %self.context.minion,
                     refusal = %error,
-                    "an accepted minion waits for its seat"
+                    "cannot record an accepted minion's connection in the cluster state yet; \
+                     retrying"
                 );
 
                 // Recheck the key after a delay, which starts the admission again.
@@ -605,7 +608,8 @@ impl Reader<'_> {
                 };
                 self.work.push(work.map(|()| FinishedWork::Called).boxed());
             }
-            ToMaster::Attach(_) => self.end("a session attaches once", RETRY_AFTER_MS),
+            ToMaster::Attach(_) => self.end("protocol error: the minion sent its greeting twice on one \
+                                 connection; this is a bug", RETRY_AFTER_MS),
         }
     }
 
@@ -684,7 +688,8 @@ impl Reader<'_> {
             (SessionRole::Primary { .. }, SessionRole::Primary { .. }) => {}
             (SessionRole::Primary { .. }, SessionRole::Standby { .. }) => {
                 self.end(
-                    "protocol error: a primary session cannot become a standby",
+                    "protocol error: a minion's main connection cannot become a standby \
+                     connection; this is a bug",
                     RETRY_AFTER_MS,
                 );
             }
@@ -865,7 +870,7 @@ fn end_for_key_status(shared: &SessionsState, context: &SessionContext, key_stat
 /// Returns the final messages for a session that ends because of `key_status`: the status and a
 /// `Bye`.
 pub(crate) fn closing_messages(key_status: KeyStatus) -> Vec<ToMinion> {
-    let reason = disconnect_reason(key_status).unwrap_or("the session is over").to_owned();
+    let reason = disconnect_reason(key_status).unwrap_or("the master closed the connection").to_owned();
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 

@@ -83,10 +83,11 @@ pub(super) async fn plan(
             return Ok((CallResponse::Plan(hashes), shared.replica.revision()));
         }
         Some(_) => format!(
-            "the plan has more than {HASHES_MAX} states for this minion; plan fewer SLS at a time"
+            "the plan exceeds the limit of {HASHES_MAX} states for this minion; plan fewer SLS \
+             files at a time"
         ),
-        None => "the plan has no states for this minion, which was away or failed, \
-                 or the plan has expired; make a new plan"
+        None => "the plan has no states for this minion, because the minion was offline or failed \
+                 during planning, or the plan has expired; make a new plan with `saltern plan`"
             .into(),
     };
 
@@ -160,7 +161,8 @@ pub(super) async fn startup(
         || !shared.startups.admit(caller.ordinal, shared.io.clock.monotonic())
     {
         return Err(CallError::Invalid(
-            "those of an earlier start still run, or have just run".into(),
+            "startup_states from an earlier start of this minion are still running or have just \
+             run".into(),
         ));
     }
 
@@ -214,7 +216,8 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
     };
     if names.as_ref().is_some_and(|names| names.len() > NAMES_BYTES_MAX) {
         return Err(CallError::Invalid(format!(
-            "sls_list and top_file may have {NAMES_BYTES_MAX} bytes: use the top file"
+            "sls_list or top_file in the minion's configuration exceeds the limit of \
+             {NAMES_BYTES_MAX} bytes; list the states in the top file instead"
         )));
     }
 

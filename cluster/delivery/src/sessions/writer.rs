@@ -74,7 +74,8 @@ pub(super) async fn write(
                     peer = sender.peer(),
                     len,
                     max,
-                    "a message is too long for a session and was not sent"
+                    "dropped a message to a minion because it exceeds the size limit; this is a \
+                     bug"
                 );
             }
             Err(error) => {
@@ -91,7 +92,7 @@ pub(super) async fn write(
 
     // Send the closing messages that were given when the session was ended, or else a generic one.
     let default_bye = [ToMinion::Bye {
-        reason: "this master ends the session".into(),
+        reason: "the master closed the connection".into(),
         retry_after_ms: RETRY_AFTER_MS,
     }];
     let closing_messages = match send_queue.final_messages() {

@@ -3,6 +3,7 @@
 //! **Invariant.** A subset is determined by the request id, which the client chose at random. A
 //! retry of the request at another master therefore selects the same minions.
 
+use saltern_wire::time::human_millis;
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
@@ -18,16 +19,17 @@ use saltern_wire::cast;
 pub(super) fn check(submit: &SubmitJobRequest) -> Result<(), ApiError> {
     let refuse = |message: String| Err(ApiError::new(ApiErrorCode::Invalid, message));
     if submit.subset == Some(0) {
-        return refuse("a subset of 0 minions is empty: give at least 1".into());
+        return refuse("invalid subset of 0 minions; specify at least 1".into());
     }
 
     match submit.batch {
         Some(batch) if !batch.size.is_valid() => {
-            refuse(format!("{:?} is no size of a batch", batch.size))
+            refuse(format!("invalid batch size {}; specify at least 1 minion, or a percentage \
+                            above 0% and up to 100%", batch.size))
         }
         Some(batch) if batch.wait_ms > WAIT_MS_MAX => refuse(format!(
-            "a rest of {} ms between turns is too long, the limit is {WAIT_MS_MAX} (a day)",
-            batch.wait_ms
+            "the batch wait of {} exceeds the limit of {}; specify a shorter --batch-wait",
+            human_millis(batch.wait_ms), human_millis(WAIT_MS_MAX)
         )),
         Some(_) | None => Ok(()),
     }

@@ -33,7 +33,7 @@ impl Jobs {
         let Some(record) = record else {
             return Err(ApiError::new(
                 ApiErrorCode::NotFound,
-                format!("the record of the job {jid} has been purged"),
+                format!("cannot kill job {jid}: its record has already been purged"),
             ));
         };
 

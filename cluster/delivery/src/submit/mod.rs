@@ -15,6 +15,7 @@ mod kill;
 mod plan;
 mod resolve;
 
+use saltern_wire::time::human_millis;
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
@@ -281,13 +282,15 @@ impl Jobs {
         else {
             return Err(ApiError::new(
                 ApiErrorCode::NoQuorum,
-                "this master has not caught up with its cluster yet",
+                "this master has not caught up with the cluster yet; try again, or use another \
+                 master",
             ));
         };
 
         if master_list.master(self.replica.id()).is_none() {
             let message =
-                "this master was removed from its cluster: ask another one; nothing was written";
+                "this master was removed from the cluster, so nothing was written; use another \
+                 master";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
 
@@ -327,7 +330,8 @@ impl Jobs {
             let signed = Signed::new(&job, &self.identity);
             if signed.len() > JOB_BYTES_MAX {
                 let message = format!(
-                    "the job has {} bytes, the limit is {JOB_BYTES_MAX}: pass less",
+                    "the job has {} bytes, which exceeds the limit of {JOB_BYTES_MAX}; pass \
+                     smaller arguments",
                     signed.len()
                 );
                 return Err(ApiError::new(ApiErrorCode::Invalid, message));
@@ -341,7 +345,8 @@ impl Jobs {
             }
         }
 
-        let message = format!("no free job id after {JID_ATTEMPTS} attempts: submit the job again");
+        let message = format!("cannot find a free job id after {JID_ATTEMPTS} attempts; submit \
+                               the job again");
         Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
@@ -431,7 +436,8 @@ impl Jobs {
                 | Reply::Token { .. },
             ) => {
                 let message = format!(
-                    "the request id {request} has named another write before: draw a new one"
+                    "request id {request} was already used for a different write; use a new \
+                     request id"
                 );
                 ApiError::new(ApiErrorCode::Conflict, message)
             }
@@ -484,34 +490,38 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     {
         let shown: String = function.chars().take(80).collect();
         return refuse(format!(
-            "{shown:?} is not a function: write MODULE.FUNCTION, for example test.ping"
+            "invalid function name {shown:?}; use the form MODULE.FUNCTION, for example test.ping"
         ));
     }
 
     if user.is_empty() || user.len() > NAME_BYTES_MAX {
         return refuse(format!(
-            "the user's name has {} bytes, it must have 1 to {NAME_BYTES_MAX}",
+            "invalid user name for the job: its length is {}, but must be 1 to {NAME_BYTES_MAX} \
+             bytes",
             user.len()
         ));
     }
 
     if let Err(error) = check_depth(submit.arguments.iter().chain(submit.keywords.values())) {
-        return refuse(format!("the arguments: {error}"));
+        return refuse(format!("invalid job arguments: {error}"));
     }
 
     // `raw_arguments` (the "words" in the message) are unparsed command-line arguments. They cannot
     // be combined with parsed ones.
     if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
         return refuse(
-            "the job has words beside arguments or keywords: give one or the other".into(),
+            "the job has both unparsed command-line arguments and parsed arguments or keywords; \
+             send only one of the two forms".into(),
         );
     }
 
     batch::check(submit)?;
     match submit.ttl_ms {
-        Some(0) => refuse("a time to live of 0 ms expires at once: give at least 1".into()),
+        Some(0) => refuse("invalid time to live of 0 ms: the job would expire immediately; \
+                           specify at least 1 ms".into()),
         Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
-            "a time to live of {ttl_ms} ms is too long, the limit is {TTL_MS_MAX} (7 days)"
+            "the job's time to live of {} exceeds the limit of 7 days; specify a shorter --ttl or \
+             --queue", human_millis(ttl_ms)
         )),
         Some(_) | None => Ok(()),
     }
@@ -555,13 +565,17 @@ pub fn propose_error_to_api(error: ProposeError) -> ApiError {
             return ApiError::new(ApiErrorCode::Busy, format!("{shortage}; nothing was written"));
         }
         ProposeError::NoQuorum => {
-            (ApiErrorCode::NoQuorum, "no quorum: nothing was written, try again")
+            (ApiErrorCode::NoQuorum, "no quorum: a majority of the masters is unreachable, so nothing \
+                                 was written; check `saltern cluster status` and try again")
         }
         ProposeError::Unknown | ProposeError::Stopped => {
-            (ApiErrorCode::Unknown, "the outcome is unknown: ask again under the same request id")
+            (ApiErrorCode::Unknown, "the outcome is unknown: the write may or may not have been \
+                                 committed; repeat the request with the same request id, which \
+                                 never writes twice")
         }
         ProposeError::Busy => {
-            (ApiErrorCode::Busy, "too much waits already: nothing was written, try again")
+            (ApiErrorCode::Busy, "this master has too many writes queued, so nothing was written; \
+                                 try again")
         }
     };
     ApiError::new(code, message)
@@ -641,6 +655,6 @@ mod tests {
             "root",
         );
         let failure = both.expect_err("raw and parsed arguments exclude each other");
-        assert!(failure.message.contains("words beside arguments or keywords"));
+        assert!(failure.message.contains("both unparsed command-line arguments and parsed arguments"));
     }
 }

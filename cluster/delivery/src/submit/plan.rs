@@ -46,8 +46,8 @@ pub(super) fn fill_in_from_plan(
         .map_err(|error| ApiError::new(ApiErrorCode::Internal, error.to_string()))?;
     let Some(plan) = record.filter(|record| record.job.function == PLAN) else {
         let message = format!(
-            "there is no plan {jid}: plans are kept for keep_jobs_seconds; \
-             make a new one with `saltern plan`"
+            "plan {jid} not found (plans are deleted after keep_jobs_seconds); make a new one \
+             with `saltern plan`"
         );
         return Err(ApiError::new(ApiErrorCode::NotFound, message));
     };
@@ -111,7 +111,8 @@ fn parse_plan_id(call: &Invocation) -> Result<PlanId, String> {
             text.parse::<PlanId>().map_err(|error| error.to_string())
         }
         Some(_) | None => Err(format!(
-            "{APPLY_PLAN} takes the id of a plan and nothing else: the plan has the arguments"
+            "{APPLY_PLAN} accepts only a plan id as its argument; pass other arguments to \
+             `saltern plan`"
         )),
     }
 }

@@ -85,7 +85,8 @@ impl Jobs {
         // at a time.
         let permit = self.pillar_targets.acquire(request.caller.clone()).await;
         let _permit = permit.map_err(|full| {
-            ApiError::new(ApiErrorCode::Busy, format!("{full}: ask for less at once"))
+            ApiError::new(ApiErrorCode::Busy, format!("cannot match a target by pillar: {full}; run fewer such commands \
+                                 at once"))
         })?;
 
         let queued = Arc::clone(&request);
@@ -169,7 +170,7 @@ impl ResolveRequest {
         self.grant.may_run(&self.caller, &read_pillar, in_scope).map_err(|denied| {
             ApiError::new(
                 ApiErrorCode::Forbidden,
-                format!("a target by pillar reads the pillar: {denied}"),
+                format!("targeting by pillar requires permission to read the pillar: {denied}"),
             )
         })?;
 

@@ -198,8 +198,8 @@ fn gap_event(after: Cursor, floor: u64, time: LogicalTime) -> Event {
     let data = json!({
         "after": after.to_string(),
         "upto": floor,
-        "remedy": "this master no longer holds what happened in between: read the jobs and keys anew, or ask another master \
-                   with the same Last-Event-ID",
+        "remedy": "some events were missed because this master no longer has them; read the jobs \
+                   and keys again, or connect to another master with the same Last-Event-ID",
         "_stamp": time,
     });
 

@@ -101,7 +101,8 @@ impl JobFollower {
                         // The return was purged in the meantime, together with its job.
                         Ok(None) => continue,
                         Err(error) => {
-                            tracing::error!(jid = %self.jid, %error, "a return cannot be read");
+                            tracing::error!(jid = %self.jid, %error, "cannot read a job's return from the cluster state, so a client \
+                                 stops following the job; check this master's disk");
                             return None;
                         }
                     }
@@ -127,7 +128,8 @@ impl JobFollower {
                     // The job no longer exists.
                     Ok(false) => return None,
                     Err(error) => {
-                        tracing::error!(jid = %self.jid, %error, "a job cannot be read");
+                        tracing::error!(jid = %self.jid, %error, "cannot read a job from the cluster state, so a client stops \
+                                 following it; check this master's disk");
                         return None;
                     }
                 }

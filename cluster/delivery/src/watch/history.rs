@@ -8,6 +8,7 @@
 //! change. The time of acceptance is therefore lost once the return arrives. The history then shows
 //! how long the function ran instead.
 
+use saltern_wire::time::human_millis;
 use crate::presence::MinionPresence;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
@@ -119,8 +120,8 @@ pub fn history(facts: &HistoryFacts) -> JobHistory {
 
     if facts.conflicts > 0 {
         let text = format!(
-            "{} pieces of another answer came later and are kept beside the recorded one: \
-             the first answer counts",
+            "the minion later sent a different return, which is stored separately (parts: {}); \
+             only the first return counts",
             facts.conflicts
         );
         steps.push(HistoryStep { at: None, step: HistoryStepKind::Conflict, text });
@@ -150,8 +151,8 @@ fn opened_step(facts: &HistoryFacts) -> HistoryStep {
     let minions =
         if *targeted == 1 { "1 minion".to_owned() } else { format!("{targeted} minions") };
     let text = format!(
-        "{user} asked {by} to run {function} on {minions}; \
-         a majority had it on disk at revision {revision}"
+        "{user} submitted {function} for {minions} through {by}; a majority of the masters stored \
+         the job at log index {revision}"
     );
     step(Some(facts.opened), HistoryStepKind::Opened, text)
 }
@@ -167,15 +168,15 @@ fn slot_step(facts: &HistoryFacts) -> Option<HistoryStep> {
         (Progress::Held, _) => Some(step(
             None,
             HistoryStepKind::Slot,
-            "the job runs in batches of minions, and its turn has not come",
+            "the job runs in batches, and this minion is waiting for a free slot",
         )),
         (Progress::Waiting, since) => {
-            Some(step(Some(since), HistoryStepKind::Slot, "its turn in the batch came"))
+            Some(step(Some(since), HistoryStepKind::Slot, "the minion got a slot in the batch"))
         }
         _ => Some(step(
             None,
             HistoryStepKind::Slot,
-            "the job ran in batches of minions, and its turn came",
+            "the job ran in batches, and the minion got a slot",
         )),
     }
 }
@@ -188,22 +189,23 @@ fn presence_step(facts: &HistoryFacts) -> HistoryStep {
         (Presentness::Connected, since) => step(
             since,
             HistoryStepKind::Presence,
-            format!("{minion} is attached to {at} since then"),
+            format!("{minion} connected to {at}, and is still connected"),
         ),
         (Presentness::Unknown, _) => step(
             None,
             HistoryStepKind::Presence,
-            format!("{minion} was at {at}, which does not answer: its location is unknown"),
+            format!("{minion} was connected to {at}, which is not responding, so it is unknown \
+                     whether the minion is online"),
         ),
         (Presentness::Disconnected, Some(since)) => step(
             Some(since),
             HistoryStepKind::Presence,
-            format!("{minion} lost its session, and no master has one since then"),
+            format!("{minion} disconnected, and has not reconnected to any master"),
         ),
         (Presentness::Disconnected, None) => step(
             None,
             HistoryStepKind::Presence,
-            format!("{minion} has no session, and none since the masters started"),
+            format!("{minion} has not connected since the masters started"),
         ),
     }
 }
@@ -222,17 +224,17 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         Progress::Held => vec![presence_step(facts)],
         // The job is on offer, but the minion has not accepted it yet.
         Progress::Waiting => {
-            let ttl_start = if facts.batched { "its turn came" } else { "the job was opened" };
+            let ttl_start = if facts.batched { "the minion got its slot in the batch" } else { "the job was submitted" };
             let text = match facts.whereabouts.presence {
                 Presentness::Connected => format!(
-                    "not accepted yet: its master offers it again every {} ms until {} ms after \
-                     {ttl_start}",
-                    facts.offer_again_ms, facts.ttl_ms
+                    "the minion has not accepted the job yet; its master resends the job every {} \
+                     until {} after {ttl_start}",
+                    human_millis(facts.offer_again_ms), human_millis(facts.ttl_ms)
                 ),
                 Presentness::Disconnected | Presentness::Unknown => format!(
-                    "not delivered: whichever master it attaches to offers it, \
-                     until {} ms after {ttl_start}",
-                    facts.ttl_ms
+                    "the job is not delivered yet; the minion receives it if it connects to any \
+                     master within {} after {ttl_start}",
+                    human_millis(facts.ttl_ms)
                 ),
             };
             vec![presence_step(facts), step(None, HistoryStepKind::Delivery, text)]
@@ -241,33 +243,35 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             step(
                 Some(since),
                 HistoryStepKind::Accepted,
-                format!("{minion} had it on its disk, and runs it or is about to"),
+                format!("{minion} accepted the job and saved it to disk, and is running it or \
+                         about to start"),
             ),
             presence_step(facts),
             step(
                 None,
                 HistoryStepKind::Delivery,
                 match facts.whereabouts.presence {
-                    Presentness::Connected => "its result is waited for",
+                    Presentness::Connected => "waiting for the minion's return",
                     Presentness::Disconnected | Presentness::Unknown => {
-                        "its result is kept on its disk until a master with a quorum has committed \
-                         it"
+                        "the minion keeps its return on disk until it can deliver it to a master \
+                         that has a quorum"
                     }
                 },
             ),
         ],
         Progress::Expired if facts.batched => {
             let text = format!(
-                "expired: {minion} did not claim its slot within {} ms, so it never started",
-                facts.ttl_ms
+                "expired: {minion} did not claim its slot in the batch within {}, so the job \
+                 never started there",
+                human_millis(facts.ttl_ms)
             );
             vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
         Progress::Expired => {
             let text = format!(
-                "expired: the cluster did not hear within {} ms that {minion} had accepted it; \
-                 a result that comes later still counts",
-                facts.ttl_ms
+                "expired: {minion} did not confirm within {} that it had accepted the job; a \
+                 return that arrives later is still recorded",
+                human_millis(facts.ttl_ms)
             );
             vec![presence_step(facts), step(Some(since), HistoryStepKind::Ended, text)]
         }
@@ -275,8 +279,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         // The minion can no longer answer, because it was reinstalled or lost its key.
         Progress::Unreachable if facts.enrolled.is_some_and(|enrolled| enrolled > facts.opened) => {
             let text = format!(
-                "{minion} was installed anew after the job was opened: \
-                 it is unknown whether it ran"
+                "{minion} was reinstalled after the job was submitted, so it is unknown whether \
+                 the job ran"
             );
             vec![step(facts.enrolled, HistoryStepKind::Ended, text)]
         }
@@ -284,18 +288,19 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             vec![step(
                 Some(since),
                 HistoryStepKind::Ended,
-                format!("the key of {minion} was rejected or deleted while it owed an answer"),
+                format!("the key of {minion} was rejected or deleted before the minion returned"),
             )]
         }
         Progress::Cancelled => {
             vec![step(
                 Some(since),
                 HistoryStepKind::Ended,
-                "the cluster was restored or recovered: no master offers the job any more",
+                "the job was cancelled because the cluster was restored from a backup or \
+                 recovered",
             )]
         }
         Progress::Superseded => {
-            vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment took its place")]
+            vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment superseded this one")]
         }
 
         // The batch was started with `failhard`.
@@ -303,14 +308,15 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             vec![step(
                 Some(since),
                 HistoryStepKind::Ended,
-                "another minion failed, and the batch was to end there",
+                "the job was skipped on this minion because another minion in the batch failed \
+                 (--failhard)",
             )]
         }
         Progress::Killed => {
             vec![step(
                 Some(since),
                 HistoryStepKind::Ended,
-                "an operator ended the job before it had accepted it",
+                "an operator killed the job before the minion accepted it",
             )]
         }
     }
@@ -326,20 +332,20 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         return vec![step(
             Some(facts.progress.1),
             HistoryStepKind::Committed,
-            format!("{minion} returned; what, has been purged"),
+            format!("{minion} returned, but the content of its return has since been purged"),
         )];
     };
 
     // `Interrupted` means that the minion crashed while it ran the job.
     let ran = if facts.progress.0 == Progress::Interrupted {
         format!(
-            "{minion} accepted it, and a crash took it before it had a result; \
-             it was not run again"
+            "{minion} accepted the job, but crashed before the job finished; the job was not run \
+             again"
         )
     } else {
-        let ms = record.outcome.duration_ms;
+        let took = human_millis(record.outcome.duration_ms);
         let code = record.outcome.retcode;
-        format!("{minion} accepted it, and it ended after {ms} ms with {code}")
+        format!("{minion} accepted the job, which finished after {took} with return code {code}")
     };
 
     vec![
@@ -347,7 +353,7 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         step(
             Some(record.recorded),
             HistoryStepKind::Committed,
-            format!("its result came through {via}, and a majority had it on disk"),
+            format!("the return arrived through {via}, and a majority of the masters stored it"),
         ),
     ]
 }
@@ -356,24 +362,25 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
 /// action is needed.
 fn remedy(facts: &HistoryFacts) -> Option<String> {
     let HistoryFacts { jid, minion, function, .. } = facts;
-    let again = format!("run it again: saltern run -L {minion} {function}");
+    let again = format!("run the job again with `saltern run -L {minion} {function}`");
     match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
-        (Progress::Interrupted, _) => Some(format!("look at what it left behind, then {again}")),
+        (Progress::Interrupted, _) => Some(format!("check {minion} for partial changes, then {again}")),
         // Outside a batch, a job is only held back while the minion has yet to finish an older
         // deployment.
         (Progress::Held, _) if !facts.batched => {
-            Some("it owes an older deployment first: saltern job active".into())
+            Some("the minion must finish an older deployment first; find it with `saltern job \
+                  active`".into())
         }
 
         // The minion is waiting for a free slot in the batch.
         (Progress::Held, _) => Some(format!(
-            "saltern job show {jid} says who is at work; \
-             a paused one goes on with saltern job resume {jid}"
+            "run `saltern job show {jid}` to see which minions occupy the batch's slots; if the \
+             batch is paused, resume it with `saltern job resume {jid}`"
         )),
         (Progress::Accepted, Presentness::Disconnected) if facts.batched => Some(format!(
-            "{minion} keeps its slot in the batch until it answers. Bring it back; \
-             or, if it is off for good, run `saltern key delete {minion}` and `saltern job resume \
+            "{minion} keeps its slot in the batch until it returns; bring it back online or, if \
+             it is permanently gone, run `saltern key delete {minion}` and `saltern job resume \
              {jid}`"
         )),
         // `Unreachable` means that the minion was reinstalled or lost its key before it answered.
@@ -384,18 +391,19 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         (Progress::Waiting, Presentness::Connected) => None,
         // The presence is unknown because the minion's master is unreachable.
         (Progress::Waiting | Progress::Accepted, Presentness::Unknown) => Some(
-            "bring its master back, or wait until it has found another one: saltern cluster status"
+            "restart the minion's master, or wait until the minion connects to another one; \
+             `saltern cluster status` shows which master is down"
                 .into(),
         ),
         (Progress::Waiting | Progress::Accepted, Presentness::Disconnected) => {
-            Some(format!("look at saltern-minion on {minion}: journalctl -u saltern-minion"))
+            Some(format!("check the minion's log on {minion} with `journalctl -u saltern-minion`"))
         }
         (Progress::Accepted, Presentness::Connected) => Some(format!(
-            "saltern run -L {minion} saltutil.find_job {jid} shows its process; \
-             saltern job kill {jid} ends it"
+            "show the job's process with `saltern run -L {minion} saltutil.find_job {jid}`, or \
+             stop it with `saltern job kill {jid}`"
         )),
-        (Progress::Expired, _) => Some(format!("give it longer with --queue 7d, or {again}")),
-        (Progress::Unreachable, _) => Some(format!("saltern key show {minion}")),
+        (Progress::Expired, _) => Some(format!("{again}; add `--queue 7d` to wait longer for offline minions")),
+        (Progress::Unreachable, _) => Some(format!("check the minion's key with `saltern key show {minion}`")),
         (Progress::Superseded, _) => None,
         (Progress::Cancelled | Progress::Skipped | Progress::Killed, _) => Some(again),
     }
@@ -461,14 +469,14 @@ mod tests {
         let expect = [
             (
                 "opened",
-                "root asked m1 to run cmd.run on 2 minions; \
-                 a majority had it on disk at revision 42",
+                "root submitted cmd.run for 2 minions through m1; \
+                 a majority of the masters stored the job at log index 42",
             ),
-            ("presence", "web-b is attached to m2 since then"),
+            ("presence", "web-b connected to m2, and is still connected"),
             (
                 "delivery",
-                "not accepted yet: its master offers it again every 2000 ms until 60000 ms after \
-                 the job was opened",
+                "the minion has not accepted the job yet; its master resends the job every 2 s \
+                 until 60 s after the job was submitted",
             ),
         ];
 
@@ -493,7 +501,7 @@ mod tests {
                 Progress::Waiting,
                 Presentness::Unknown,
                 vec!["opened", "presence", "delivery"],
-                Some("bring its master back"),
+                Some("restart the minion's master"),
             ),
             (
                 Progress::Accepted,
@@ -517,19 +525,19 @@ mod tests {
                 Progress::Killed,
                 Presentness::Connected,
                 vec!["opened", "ended"],
-                Some("run it again"),
+                Some("run the job again"),
             ),
             (
                 Progress::Skipped,
                 Presentness::Connected,
                 vec!["opened", "ended"],
-                Some("run it again"),
+                Some("run the job again"),
             ),
             (
                 Progress::Cancelled,
                 Presentness::Connected,
                 vec!["opened", "ended"],
-                Some("run it again"),
+                Some("run the job again"),
             ),
         ] {
             let mut facts = waiting();
@@ -554,8 +562,8 @@ mod tests {
             format!("{:?}", history(&facts))
         };
 
-        assert!(in_batch(Progress::Waiting).contains("until 60000 ms after its turn came"));
-        assert!(in_batch(Progress::Expired).contains("so it never started"));
+        assert!(in_batch(Progress::Waiting).contains("within 60 s after the minion got its slot"));
+        assert!(in_batch(Progress::Expired).contains("so the job never started"));
         assert!(in_batch(Progress::Accepted).contains("saltern key delete web-b"));
         assert!(in_batch(Progress::Unreachable).contains("saltern job resume"));
     }
@@ -587,12 +595,12 @@ mod tests {
         facts.recorded_return = Some((record, "m3".into()));
         let steps = step_texts(&facts);
         assert_eq!(kinds(&facts), ["opened", "slot", "accepted", "committed", "conflict"]);
-        assert_eq!(steps[2].1, "web-b accepted it, and it ended after 120 ms with 0");
-        assert_eq!(steps[3].1, "its result came through m3, and a majority had it on disk");
+        assert_eq!(steps[2].1, "web-b accepted the job, which finished after 120 ms with return code 0");
+        assert_eq!(steps[3].1, "the return arrived through m3, and a majority of the masters stored it");
         assert_eq!(history(&facts).steps[3].at, Some(at(5)));
 
         facts.progress.0 = Progress::Interrupted;
-        assert!(any_step_contains(&facts, "a crash took it"));
+        assert!(any_step_contains(&facts, "crashed before the job finished"));
     }
 
     #[test]
@@ -600,7 +608,7 @@ mod tests {
         let mut facts = HistoryFacts { progress: (Progress::Unreachable, at(9)), ..waiting() };
         assert!(any_step_contains(&facts, "the key of web-b was rejected or deleted"));
         facts.enrolled = Some(at(3));
-        assert!(any_step_contains(&facts, "installed anew"));
+        assert!(any_step_contains(&facts, "was reinstalled"));
     }
 
     fn any_step_contains(facts: &HistoryFacts, part: &str) -> bool {

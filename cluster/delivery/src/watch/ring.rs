@@ -47,8 +47,8 @@ pub struct Cursor {
 /// The error for text that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no place in the events: give the id of an event, for example 4711.0, \
-     or leave it out to begin now"
+    "invalid event id {0:?}; specify the id of an event, for example 4711.0, or omit it to \
+     receive only new events"
 )]
 pub struct CursorError(String);
 

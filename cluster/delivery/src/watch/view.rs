@@ -24,8 +24,8 @@ pub enum ViewError {
     Store(#[from] StoreError),
     /// The job's returns are too large for one response.
     #[error(
-        "the returns of {jid} are longer than {bytes_max} bytes together: read them in pages, \
-         from /v1/jobs/{jid}?after=0"
+        "the returns of job {jid} exceed the limit of {bytes_max} bytes for one response; read \
+         them page by page from /v1/jobs/{jid}?after=0"
     )]
     Large {
         /// The job's id.
@@ -221,11 +221,12 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
             Some(problem) => format!("expired, {problem}"),
         },
         Progress::Unreachable => "key not accepted".into(),
-        Progress::Held => "its turn has not come".into(),
+        Progress::Held => "waiting for a slot".into(),
         Progress::Superseded => "superseded by a newer deployment".into(),
         Progress::Skipped => "skipped: failhard".into(),
-        Progress::Killed => "killed before it had accepted it".into(),
-        Progress::Cancelled => "cancelled: the cluster was restored or recovered meanwhile".into(),
+        Progress::Killed => "killed before the minion accepted the job".into(),
+        Progress::Cancelled => "cancelled: the cluster was restored or recovered while the job \
+                                was open".into(),
         Progress::Returned | Progress::Failed | Progress::Interrupted => "returned".into(),
     }
 }
@@ -264,7 +265,7 @@ pub fn missing(
         && let Ok(Some(facts)) = tables.facts(&minion)
         && facts.enrolled > opened
     {
-        return MissingMinion::new(minion, progress, "reinstalled: unknown whether it ran");
+        return MissingMinion::new(minion, progress, "reinstalled: unknown whether the job ran");
     }
 
     // A minion is marked as cloned if several machines use its identity. Report it as disconnected.
@@ -343,7 +344,7 @@ mod tests {
                 "expired, disconnected since 2026-11-23T00:06:30.290128Z",
             ),
             (Progress::Unreachable, Connected, None, "key not accepted"),
-            (Progress::Held, Disconnected, Some(since), "its turn has not come"),
+            (Progress::Held, Disconnected, Some(since), "waiting for a slot"),
             (Progress::Skipped, Connected, None, "skipped: failhard"),
         ] {
             let whereabouts = MinionPresence {

@@ -150,7 +150,8 @@ impl LargeFiles {
             match copied {
                 Ok(()) => tokio::time::sleep(RETENTION).await,
                 Err(error) => {
-                    tracing::warn!(%id, %error, "a large file cannot be laid out for minions")
+                    tracing::warn!(%id, %error, "cannot extract a large file from the repository to serve it to \
+                                 minions; check this master's disk")
                 }
             }
         };

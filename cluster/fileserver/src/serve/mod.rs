@@ -166,7 +166,8 @@ impl FileServer {
         if !(1..=OBJECTS_PER_READ_MAX).contains(&read.objects.len()) {
             let count = read.objects.len();
             return Err(ServeError::Invalid(format!(
-                "a read names {count} objects: ask for 1 to {OBJECTS_PER_READ_MAX}"
+                "invalid file request for {count} objects: the number must be 1 to \
+                 {OBJECTS_PER_READ_MAX}; this is a bug in the minion"
             )));
         }
 
@@ -218,8 +219,8 @@ impl FileServer {
     async fn receive(&self, minion: MinionId, push: FileUploadPart) -> Result<u64, String> {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
-            return Err("masters take no files from minions: allow it with `saltern config set \
-                        file_recv_bytes_max BYTES`"
+            return Err("file uploads from minions are disabled; enable them with `saltern config \
+                        set file_recv_bytes_max BYTES`"
                 .into());
         }
 
@@ -297,7 +298,7 @@ impl ServedObjects {
         };
 
         id.ok_or_else(|| {
-            RepositoryError::Refused(format!("the revision {revision} has no {name:?}"))
+            RepositoryError::Refused(format!("{name:?} not found in revision {revision}"))
         })
     }
 
@@ -418,7 +419,7 @@ mod tests {
 
         let response = call(&cluster, FileRequest::Read(read_of(pillar, &["db.sls"]))).await;
 
-        assert_invalid(response, "is not a usable revision");
+        assert_invalid(response, "is unknown or too old to be used");
     }
 
     #[tokio::test(start_paused = true)]
@@ -429,7 +430,7 @@ mod tests {
 
         let response = call(&cluster, FileRequest::Read(read_of(commit, &["motd"]))).await;
 
-        assert_invalid(response, "is not a usable revision");
+        assert_invalid(response, "is unknown or too old to be used");
     }
 
     #[tokio::test(start_paused = true)]
@@ -451,7 +452,7 @@ mod tests {
         let read = read_of(revision, &["motd"; OBJECTS_PER_READ_MAX + 1]);
         let response = call(&cluster, FileRequest::Read(read)).await;
 
-        assert_invalid(response, "objects: ask for 1 to");
+        assert_invalid(response, "objects: the number must be 1 to");
     }
 
     #[tokio::test(start_paused = true)]
@@ -508,7 +509,7 @@ mod tests {
 
         let response = call(&cluster, push_of("etc/motd", "hello")).await;
 
-        assert_invalid(response, "masters take no files from minions");
+        assert_invalid(response, "file uploads from minions are disabled");
     }
 
     #[tokio::test(start_paused = true)]

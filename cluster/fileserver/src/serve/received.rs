@@ -62,7 +62,8 @@ pub(super) fn store(
     // Reject an empty path, and a part that extends beyond the declared size of the file.
     if names.is_empty() || offset.saturating_add(body.len() as u64) > *size {
         return Err(io::Error::other(format!(
-            "{path:?} names no file, or the part lies behind its end"
+            "invalid upload of {path:?}: the path names no file, or the data extends beyond the \
+             file's declared size"
         )));
     }
 
@@ -92,15 +93,17 @@ pub(super) fn store(
     if quota_usage(&minion_dir, [&partial, &dest], entry_bytes_min)?.saturating_add(needed) > quota
     {
         return refuse(format!(
-            "{size} more bytes from {minion} exceed file_recv_bytes_max ({quota}): raise it, \
-             or clear minions/{minion} on the master. A broken push counts for ten minutes"
+            "an upload of {size} bytes would put minion {minion} over its quota \
+             file_recv_bytes_max ({quota}); raise that setting, or delete files in \
+             minions/{minion} in the master's data directory (an interrupted upload counts for \
+             ten minutes)"
         ));
     }
 
     if (size - offset).saturating_add(HEADROOM_BYTES) > free_bytes {
         return refuse(format!(
-            "{size} more bytes would leave the master less than 1 GiB above its disk's reserve: \
-             clear minions/ there, or make room"
+            "an upload of {size} bytes would leave the master with less than 1 GiB above its disk \
+             reserve; delete uploads in minions/ in its data directory, or free other disk space"
         ));
     }
 
@@ -143,7 +146,8 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::R
     }
 
     if hasher.finish() != Ok(id) {
-        return Err(io::Error::other("the file changed while it was sent: push a copy of it"));
+        return Err(io::Error::other("the file changed while it was being uploaded; make a copy and \
+                                 upload that"));
     }
 
     file.get_ref().sync_all()?;
@@ -211,7 +215,7 @@ mod tests {
         // An upload that would use the headroom is rejected.
         let error =
             send("a", 0, UploadLimits { free_bytes: HEADROOM_BYTES + 899, ..ample }).unwrap_err();
-        assert!(error.to_string().contains("would leave the master less than 1 GiB"), "{error}");
+        assert!(error.to_string().contains("would leave the master with less than 1 GiB"), "{error}");
 
         // While the upload of "a" is in progress, it keeps its parts and "b" does not fit.
         assert_eq!(send("a", 0, ample).unwrap(), 200);
@@ -256,7 +260,7 @@ mod tests {
 
         let error = send_part(directory.path(), 2, "XY").unwrap_err();
 
-        assert!(error.to_string().contains("the file changed while it was sent"), "{error}");
+        assert!(error.to_string().contains("the file changed while it was being uploaded"), "{error}");
         assert!(!directory.path().join("web/files/motd").exists());
     }
 }

@@ -13,7 +13,7 @@ async fn a_minion_sees_the_location_of_an_error_but_not_its_text() {
 
     let message = message(fixture.pillar().await);
 
-    assert_eq!(message, "app.sls:1: `saltern pillar show web-1` tells why");
+    assert_eq!(message, "app.sls:1: run `saltern pillar show web-1` to see the error");
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,7 +46,7 @@ async fn the_check_of_a_push_quotes_causes_only_to_admins() {
     for is_admin in [true, false] {
         let warnings = fixture.pillars.check(&Environment::base(), revision, is_admin).await;
 
-        assert!(warnings[0].starts_with("the pillar of web-1 does not render"), "{warnings:?}");
+        assert!(warnings[0].starts_with("cannot render the pillar of web-1"), "{warnings:?}");
         assert_eq!(warnings[0].contains("meant-for-db-1"), is_admin, "{warnings:?}");
     }
 }
@@ -75,7 +75,7 @@ async fn templates_reach_the_host_of_the_master_only_with_pillar_host_access() {
         if host_access {
             assert_eq!(pillar.unwrap(), json!({"exists": true}));
         } else {
-            assert!(message(pillar).contains("it would run on the master"));
+            assert!(message(pillar).contains("not allowed to access the master's host"));
         }
     }
 }

@@ -38,7 +38,7 @@ async fn a_minion_cannot_name_the_job_of_another_minion() {
 
     let message = message(fixture.request(Some(&job), None).await);
 
-    assert!(message.contains("is not open for this minion"), "{message}");
+    assert!(message.contains("is no longer open for this minion"), "{message}");
 }
 
 #[tokio::test(start_paused = true)]

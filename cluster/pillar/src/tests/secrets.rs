@@ -68,7 +68,7 @@ async fn a_target_cannot_guess_a_secret() {
 
     let error = count_matches(&fixture, "I@password:correct-*").await.unwrap_err();
 
-    assert!(error.message.contains("what the target compares holds a secret"), "{error}");
+    assert!(error.message.contains("the pillar value contains a secret"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -89,9 +89,11 @@ impl Workers {
             .take_idle()
             .map_or_else(|| WorkerProcess::start(program, &self.config), Ok)
             .map_err(|error| {
-                tracing::warn!(%error, "no process for templates can be started");
+                tracing::warn!(%error, "cannot start a process to render pillar templates; check this \
+                                 master's task and memory limits");
                 RenderError::Later(format!(
-                    "this master cannot start a process for templates: {error}"
+                    "this master cannot start a process to render pillar templates: {error}; \
+                     check its task and memory limits"
                 ))
             })?;
 
@@ -138,6 +140,7 @@ async fn stop_idle_workers(workers: Weak<Workers>) {
 
 impl MasterAccess for NoMasterAccess {
     fn handle(&self, _: WorkerRequest) -> Result<MasterResponse, String> {
-        Err("no pillar is being rendered".into())
+        Err("a template requested data from the master while no pillar was being rendered; this \
+             is a bug".into())
     }
 }

@@ -153,8 +153,8 @@ impl WorkerProcess {
             status.and_then(|status| status.code()).filter(|code| *code != i32::from(EXIT_FAULT))
         {
             return RenderError::Later(format!(
-                "the renderer did not start (exit code {code}): \
-                 look at this master's limits of tasks and memory"
+                "the pillar renderer failed to start (exit code {code}); check this master's task \
+                 and memory limits"
             ));
         }
 
@@ -164,23 +164,24 @@ impl WorkerProcess {
         let reason = if matches!(error, ErrorKind::TimedOut | ErrorKind::WouldBlock) {
             let seconds = self.timeout.as_secs();
             format!(
-                "the templates have not ended after {seconds} s: look at their loops and commands, \
-                 or raise pillar_timeout_seconds"
+                "pillar rendering timed out after {seconds} s; check the templates for slow loops \
+                 and commands, or raise pillar_timeout_seconds"
             )
         } else if error == ErrorKind::InvalidData {
-            "the template gives more or deeper data than a master takes: serve large data as files"
+            "the pillar template produced data that is too large or too deeply nested; serve \
+             large data as salt:// files instead"
                 .into()
         } else if stderr.contains("memory allocation of") {
             format!(
-                "the template needs more than {} MiB: look at its loops, \
-                 or raise pillar_memory_mib",
+                "the pillar template exceeds the memory limit of {} MiB; check its loops, or \
+                 raise pillar_memory_mib",
                 self.memory_mib
             )
         } else if signal == Some(Signal::KILL.as_raw()) {
-            "the renderer was killed: look whether the master's machine is out of memory".into()
+            "the pillar renderer was killed; check whether the master's machine is out of memory".into()
         } else {
-            "the renderer has crashed: look for huge numbers, \
-             and for data or expressions that nest very deep"
+            "the pillar renderer crashed; check the template for huge numbers, and for very \
+             deeply nested data or expressions"
                 .into()
         };
 
@@ -223,7 +224,7 @@ mod tests {
         worker.child.wait()?;
         let error = worker.kill_and_diagnose(ErrorKind::UnexpectedEof);
         assert!(
-            matches!(&error, RenderError::Later(message) if message.contains("did not start (exit code 1)")),
+            matches!(&error, RenderError::Later(message) if message.contains("failed to start (exit code 1)")),
             "{error:?}"
         );
         Ok(())

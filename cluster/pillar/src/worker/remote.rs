@@ -78,7 +78,8 @@ pub(super) fn weigh<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize
 
     if total > WEIGHT_MAX {
         return Err(format!(
-            "its values take more than {} MiB of memory: serve large data as files",
+            "the pillar's values exceed the memory limit of {} MiB; serve large data as salt:// \
+             files instead",
             WEIGHT_MAX >> 20
         ));
     }
@@ -163,8 +164,9 @@ impl MasterProxy {
 
         if derived.iter().map(String::len).sum::<usize>() > DERIVED_BYTES_MAX {
             return Err(format!(
-                "filters make more than {DERIVED_BYTES_MAX} bytes of secrets: \
-                 apply them to the secret alone"
+                "the values that template filters derive from secrets exceed the limit of \
+                 {DERIVED_BYTES_MAX} bytes; apply filters to the secret alone, not to a large \
+                 text that contains it"
             ));
         }
 
@@ -178,7 +180,8 @@ impl MasterProxy {
         let paths = std::mem::take(&mut *self.paths.lock());
         if paths.values().map(BTreeSet::len).sum::<usize>() > PATHS_MAX {
             return Err(format!(
-                "its templates look for more than {PATHS_MAX} files: look at their loops"
+                "the pillar templates look up more than the limit of {PATHS_MAX} files; check \
+                 their loops for includes and imports"
             ));
         }
         Ok(paths)

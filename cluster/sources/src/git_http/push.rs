@@ -36,7 +36,8 @@ pub async fn receive_pack(
     require_any_push_permission(sources, pusher, tree).await?;
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
     let (commands, rest) =
-        PushCommands::parse(&head).ok_or_else(|| invalid("this is no push of at most 256 refs"))?;
+        PushCommands::parse(&head).ok_or_else(|| invalid("invalid git push: the request is malformed, or exceeds the limit \
+                                 of 256 refs"))?;
     if commands.updates.is_empty() {
         // Git sends an empty request to test its credentials before it sends a large pack.
         return Ok(Vec::new());
@@ -57,7 +58,8 @@ fn outcome_message(outcome: Result<PushResult, ApiError>) -> Result<String, Stri
             .chain([pushed.to_string()])
             .collect()),
         Err(failure) if failure.code == ApiErrorCode::Unknown => {
-            Err("the outcome is unknown: push again, to any master".into())
+            Err("the outcome is unknown: the push may or may not have been committed; push again, \
+                 to any master".into())
         }
         Err(failure) => Err(failure.message),
     }
@@ -115,7 +117,7 @@ impl GitPush<'_> {
         {
             if commands.is_shallow {
                 failure.message +=
-                    "\nthis clone is shallow: run `git fetch --unshallow`, then push again";
+                    "\nthis clone is shallow; run `git fetch --unshallow`, then push again";
             }
             return Err(failure);
         }
@@ -219,7 +221,8 @@ impl GitPush<'_> {
         // The first branch that was pushed to an environment remains its only one.
         if let Some(Source { name, .. }) = replaced.iter().find(|source| source.name != branch) {
             return Err(invalid(format!(
-                "{tree}/{environment} follows the branch {name}: push {branch}:{name}"
+                "environment {tree}/{environment} is updated from branch {name}, not {branch}; \
+                 push with the refspec {branch}:{name}"
             )));
         }
 
@@ -251,7 +254,7 @@ fn import(
 ) -> Result<ImportedCommit, RepositoryError> {
     if !repository.missing(&[new])?.is_empty() {
         return Err(RepositoryError::Refused(format!(
-            "the push lacks the commit {new}: push again"
+            "the push is incomplete: commit {new} is missing; push again"
         )));
     }
 
@@ -280,7 +283,8 @@ fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     };
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
     let branch = branch
-        .ok_or_else(|| invalid(format!("{reference} is no branch: masters keep only branches")))?;
+        .ok_or_else(|| invalid(format!("cannot push {reference}: masters accept only branches with valid \
+                                 names, not tags or other refs")))?;
     Ok((
         branch,
         Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch })

@@ -224,7 +224,8 @@ impl Mirror {
 
         // Read both pipes at once, so that git never blocks on a full pipe.
         let mut git = ProcessGroup(
-            command.spawn().map_err(|error| invalid(format!("cannot start git: {error}")))?,
+            command.spawn().map_err(|error| invalid(format!("cannot start git: {error}; check that git is installed on the \
+                                 master")))?,
         );
         let finished = async {
             let (output, errors) =
@@ -240,7 +241,7 @@ impl Mirror {
             }
             Err(full) = self.watch_free_space(sources) => Err(full),
             () = tokio::time::sleep(timeout) => {
-                Err(invalid(git_error_message(&format!("no answer within {} s", timeout.as_secs()))))
+                Err(invalid(git_error_message(&format!("timed out after {} s", timeout.as_secs()))))
             }
         }
     }
@@ -351,21 +352,22 @@ fn git_error_message(errors: &str) -> String {
     let remedies = [
         (
             "Host key verification failed",
-            "put the lines of `ssh-keyscan` into its option known_hosts",
+            "add the output of `ssh-keyscan HOST` to the remote's known_hosts option",
         ),
         (
             "Permission denied (",
-            "it asks for a key: name a secret that holds one in its option privkey_secret",
+            "the remote requires an authorised SSH key: store one with `saltern secret set`, and \
+             name that secret in the remote's privkey_secret option",
         ),
         (
             "could not read Username",
-            "it asks for a password: check its options user and password_secret",
+            "the remote requires a password: check its user and password_secret options",
         ),
     ];
 
     let known = remedies.into_iter().find(|(symptom, _)| errors.contains(symptom));
     let first_lines: Vec<_> =
         errors.lines().map(str::trim).take_while(|line| !line.is_empty()).take(3).collect();
-    let remedy = known.map_or("check its URL and the network", |(_, remedy)| remedy);
+    let remedy = known.map_or("check the remote's URL and the network", |(_, remedy)| remedy);
     format!("git failed ({:.300}); {remedy}", first_lines.join(" ").replace(char::is_control, " "))
 }

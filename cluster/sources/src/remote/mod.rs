@@ -146,8 +146,9 @@ impl Remotes {
             && !sources.files.have_same_remotes(self.tree).await
         {
             return vec![invalid(format!(
-                "{environment} has {name}, and waits until all masters answer and have the same \
-                 remotes"
+                "environment {environment} is not updated, because it has files from {name}, \
+                 which is not configured on this master; make sure that all masters are online \
+                 and have the same remotes"
             ))];
         }
 
@@ -170,7 +171,8 @@ impl Remotes {
                     // Reuse the previous layer.
                     LayerAction::Keep => None,
                     LayerAction::RefMissing => Some(Err(invalid(format!(
-                        "it has no branch or tag {}: correct its options",
+                        "branch or tag {} not found in the remote; correct the remote's options \
+                         in the master's configuration",
                         mapping.candidates.join(" or ")
                     )))),
                     LayerAction::Fetch(reference) => {
@@ -197,7 +199,7 @@ impl Remotes {
                 }
                 Some(Err(failure)) => {
                     failures.push(with_subject(
-                        &format!("{} for {environment}", mirror.remote.url),
+                        &format!("{} (environment {environment})", mirror.remote.url),
                         failure,
                     ));
                     let Some(previous) = previous else { return failures };
@@ -291,7 +293,8 @@ async fn list_remote(mirror: &mut Mirror, sources: &Sources) -> RemoteListing {
     environments.retain(|environment| RefMapping::of(&mirror.remote, environment).is_some());
     if environments.len() > ENVIRONMENTS_MAX {
         return Err(invalid(format!(
-            "it has more than {ENVIRONMENTS_MAX} environments: choose some by saltenv_whitelist"
+            "the remote exceeds the limit of {ENVIRONMENTS_MAX} environments; select the ones you \
+             need with saltenv_whitelist"
         )));
     }
     Ok((refs, environments))

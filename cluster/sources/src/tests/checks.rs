@@ -50,7 +50,7 @@ async fn a_large_sls_file_is_accepted_with_a_warning_that_it_was_not_checked() {
 
     let pushed = fixture.publish(SourceKind::Push, &[("large.sls", &large)]).await.unwrap();
 
-    assert_eq!(pushed.warnings, ["large.sls is not checked: it has more than 128 KiB"]);
+    assert_eq!(pushed.warnings, ["large.sls was not checked for syntax errors, because it is larger than 128 KiB"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -62,7 +62,7 @@ async fn a_pointer_of_git_lfs_is_refused() {
 
     let error = fixture.publish(SourceKind::Push, &[("app.deb", &pointer)]).await.unwrap_err();
 
-    assert!(error.message.starts_with("app.deb is a pointer of Git LFS"), "{error}");
+    assert!(error.message.starts_with("app.deb is a Git LFS pointer"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

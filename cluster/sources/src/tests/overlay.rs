@@ -23,7 +23,7 @@ async fn a_push_wins_over_a_watched_directory_which_is_warned_of_its_hidden_file
     assert_eq!(fixture.read("motd").unwrap(), "pushed");
     assert_eq!(fixture.read("issue").unwrap(), "watched");
     assert_eq!(pushed.warnings.len(), 1);
-    assert!(pushed.warnings[0].starts_with("motd is hidden by an earlier source"), "{pushed:?}");
+    assert!(pushed.warnings[0].starts_with("motd is not served, because a source with higher priority"), "{pushed:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -116,5 +116,5 @@ async fn a_lost_revision_is_not_rebuilt_without_one_of_its_sources() {
 
     let error = fixture.publish(SourceKind::Push, &[("motd", "pushed")]).await.unwrap_err();
 
-    assert!(error.message.starts_with("no master has the source `roots` any more"), "{error}");
+    assert!(error.message.starts_with("this environment's `roots` source any more"), "{error}");
 }

@@ -116,7 +116,7 @@ async fn a_push_that_expects_a_stale_commit_is_rejected() {
 
     let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "main", stale).await;
 
-    assert!(report.contains("another change of files/base came first"), "{report}");
+    assert!(report.contains("files/base was changed at the same time"), "{report}");
     assert_eq!(fixture.read("motd").unwrap(), "hello");
 }
 
@@ -126,5 +126,5 @@ async fn an_environment_follows_one_branch() {
 
     let report = delete_branch(&fixture, &pusher_with(Grant::admin()), "master", TIP).await;
 
-    assert!(report.contains("files/base follows the branch main"), "{report}");
+    assert!(report.contains("files/base is updated from branch main"), "{report}");
 }

@@ -40,7 +40,7 @@ async fn unknown_keys_beyond_the_pending_limit_are_refused_without_a_log_entry()
     for number in 3..20 {
         let mut minion = cluster.attach(0, &format!("stranger-{number}")).await;
         let reason = minion.wait_for_bye().await;
-        assert!(reason.contains("3 keys are pending"), "{reason}");
+        assert!(reason.contains("pending_keys_max is 3"), "{reason}");
     }
 
     assert_eq!(
@@ -67,7 +67,7 @@ async fn many_impersonators_cause_a_bounded_number_of_log_entries() {
         let forged_key = Identity::from_seed([200 - number; 32]);
         let mut minion = Minion::attach(&cluster.network, 0, "web-1", forged_key, 1).await;
         let reason = minion.wait_for_bye().await;
-        assert!(reason.contains("belongs to another key"), "{reason}");
+        assert!(reason.contains("another key is already registered"), "{reason}");
     }
 
     assert_eq!(

@@ -160,7 +160,7 @@ async fn a_reinstalled_minion_is_not_offered_what_its_predecessor_may_have_run()
         &crate::watch::Returns::All(1 << 20),
     )
     .expect("readable");
-    assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether it ran");
+    assert_eq!(view.expect("held").missing[0].reason, "reinstalled: unknown whether the job ran");
 
     let next = cluster.submit(0, "*", 60_000).await;
     assert_eq!(second.wait_for_offer().await.job.decode_unverified().expect("readable").jid, next);

@@ -189,7 +189,7 @@ async fn a_newer_session_replaces_the_older_one() {
     let cluster = SessionTestCluster::new(1).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(0, "web-1").await;
-    assert!(first.wait_for_bye().await.contains("attached again"));
+    assert!(first.wait_for_bye().await.contains("opened a newer connection"));
     assert!(first.next().await.is_none());
     assert!(second.ping().await);
 
@@ -235,7 +235,7 @@ async fn a_master_without_contact_for_too_long_lets_no_minion_attach() {
     cluster.masters[0].consensus.enrol(&id("web-1"), &key_of("web-1"));
     cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(61));
     let mut minion = cluster.attach(0, "web-1").await;
-    assert!(minion.wait_for_bye().await.contains("61 s ago, the limit is 60 s"));
+    assert!(minion.wait_for_bye().await.contains("61 s ago, and refuses new minions after 60 s"));
 
     cluster.masters[0].consensus.set_quorum(false, Duration::from_secs(59));
     cluster.join(0, "web-1").await;

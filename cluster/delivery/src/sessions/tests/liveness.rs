@@ -15,7 +15,7 @@ async fn a_silent_minion_is_dropped_and_one_that_pings_stays() {
         lively.ping().await;
     }
 
-    assert!(silent.wait_for_bye().await.contains("silent"));
+    assert!(silent.wait_for_bye().await.contains("timed out waiting for a message"));
     assert_eq!(cluster.presence_of("lively")[0], (Presentness::Connected, Some(MasterId(1))));
     let gone = (Presentness::Disconnected, Some(MasterId(1)));
     eventually("both masters know that it left", || cluster.presence_of("silent") == [gone, gone])

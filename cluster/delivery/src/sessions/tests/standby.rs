@@ -113,7 +113,7 @@ async fn revoking_a_key_also_ends_its_standby_session() {
 async fn an_unknown_minion_cannot_open_a_standby_session_or_submit_its_key_through_one() {
     let cluster = SessionTestCluster::new(2).await;
     let mut stranger = cluster.open_standby(1, "unknown", 1).await;
-    assert!(stranger.wait_for_bye().await.contains("only an accepted minion"));
+    assert!(stranger.wait_for_bye().await.contains("until its key is accepted"));
     assert!(cluster.masters[0].consensus.replica().tables().key(&id("unknown")).is_none());
 }
 
@@ -151,7 +151,7 @@ async fn standby_sessions_leave_part_of_the_connection_limit_free() {
 
     let mut late = cluster.open_standby(1, "web-8", primary_master_id).await;
     assert!(
-        late.wait_for_bye().await.contains("keeps its places"),
+        late.wait_for_bye().await.contains("no spare capacity for standby"),
         "a quarter of the ten connections stays free"
     );
 

@@ -50,7 +50,7 @@ async fn a_slow_target_is_refused_and_charged_to_its_session() {
 
     let reason = expect_invalid(&mut minion, mine_get(compound(&slow))).await;
     assert!(
-        reason.contains("too expensive") && reason.contains("most of them for the grains of web-1"),
+        reason.contains("too expensive") && reason.contains("mostly for the grains of minion web-1"),
         "{reason}"
     );
 
@@ -101,7 +101,7 @@ async fn stored_targets_share_the_budget_of_their_reader_and_equal_ones_count_on
 
     assert_eq!(count_values(&mut reader, Target::glob("same-*")).await, 20);
     let reason = expect_invalid(&mut reader, mine_get(Target::glob("own-*"))).await;
-    assert!(reason.contains("the most expensive allow_tgt is that of own-"), "{reason}");
+    assert!(reason.contains("simplify the allow_tgt of minion own-"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
