@@ -208,7 +208,11 @@ impl Import {
         engine.make_dir(dir)?;
         if let Some(name) = engine.list(dir)?.first() {
             let cause = format!("the directory must be empty, but contains {name}");
-            return Err(StoreError::Engine { doing: "restoring the cluster state", path: dir.into(), cause });
+            return Err(StoreError::Engine {
+                doing: "restoring the cluster state",
+                path: dir.into(),
+                cause,
+            });
         }
         let kv = engine.open_state(&dir.join(dir_name(FIRST_INSTANCE)))?;
         Ok(Self { engine, dir: dir.into(), kv, batch: Batch::default(), batch_bytes: 0 })

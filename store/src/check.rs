@@ -154,9 +154,9 @@ pub fn check<E: LogEntry>(engine: &dyn Engine, data_dir: &Path) -> Result<CheckR
             snapshot,
         };
 
-        let consistency = positions
-            .check()
-            .map(|()| ((), CheckVerdict::Intact, "no Raft log entry is missing between them".to_owned()));
+        let consistency = positions.check().map(|()| {
+            ((), CheckVerdict::Intact, "no Raft log entry is missing between them".to_owned())
+        });
         report.record("Raft log, cluster state and snapshots together", consistency);
     }
 
@@ -176,7 +176,11 @@ fn check_mark(
     let path = data_dir.join(mark::FILE);
     let read = || -> Result<_, StoreError> {
         if engine.file_len(&path)?.is_none() {
-            return Ok((None, CheckVerdict::Absent, "no Raft log was ever created in this data directory".to_owned()));
+            return Ok((
+                None,
+                CheckVerdict::Absent,
+                "no Raft log was ever created in this data directory".to_owned(),
+            ));
         }
 
         let contents = mark::decode(&path, &engine.read_file(&path, 0, mark::FILE_BYTES + 1)?)?;
@@ -185,8 +189,10 @@ fn check_mark(
         let detail = match &contents.torn_slot {
             None => summary,
             Some((slot, cause)) => {
-                format!("{summary}; copy {slot} of this record is unreadable ({cause}), so the \
-                         other copy is used")
+                format!(
+                    "{summary}; copy {slot} of this record is unreadable ({cause}), so the \
+                         other copy is used"
+                )
             }
         };
         Ok((Some(contents.row), CheckVerdict::Intact, detail))
@@ -228,7 +234,10 @@ fn check_log<E: LogEntry>(
         // A "synced group" is a batch of writes that was synced together. `generation` counts them.
         let detail = match (first_index, position.last) {
             (Some(first_index), Some((last, _))) => {
-                format!("entries {first_index} to {last}, synced up to write {}", position.generation)
+                format!(
+                    "entries {first_index} to {last}, synced up to write {}",
+                    position.generation
+                )
             }
             _ => format!("no entries, synced up to write {}", position.generation),
         };
@@ -266,7 +275,11 @@ fn check_state(
         let Some(current_dir) = &current_dir else {
             return match dirs.first() {
                 Some(subdir) => Err(tables::missing_current_error(&dir, subdir)),
-                None => Ok((0, CheckVerdict::Absent, "no cluster state was ever created in this data directory".to_owned())),
+                None => Ok((
+                    0,
+                    CheckVerdict::Absent,
+                    "no cluster state was ever created in this data directory".to_owned(),
+                )),
             };
         };
 

@@ -101,8 +101,10 @@ pub enum StoreError {
         cause: String,
     },
     /// A log entry's index does not directly follow that of the previous entry.
-    #[error("Raft log entry {found} does not directly follow entry {last}; this is a bug or \
-             corrupt data")]
+    #[error(
+        "Raft log entry {found} does not directly follow entry {last}; this is a bug or \
+             corrupt data"
+    )]
     Order {
         /// The index of the previous entry.
         last: u64,
@@ -119,8 +121,10 @@ pub enum StoreError {
     },
     /// An earlier write failed, so the data in memory may be ahead of the disk. The master must be
     /// restarted.
-    #[error("this master cannot write because an earlier write to its disk failed; check the \
-             disk, then restart this master")]
+    #[error(
+        "this master cannot write because an earlier write to its disk failed; check the \
+             disk, then restart this master"
+    )]
     Broken,
 }
 
@@ -236,8 +240,13 @@ impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         tracing::error!(%error, "cannot read the cluster state for an API request; check this \
                                  master's disk");
-        Self::new(ApiErrorCode::Internal, format!("this master cannot read its data: {error}; use another master, \
-                                 and check this one's log"))
+        Self::new(
+            ApiErrorCode::Internal,
+            format!(
+                "this master cannot read its data: {error}; use another master, \
+                                 and check this one's log"
+            ),
+        )
     }
 }
 

@@ -30,8 +30,10 @@ pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
         return Err("its checksum does not match its content".into());
     }
     if version != VERSION {
-        return Err(format!("it has format version {version}, but this version of Saltern reads \
-                            only version {VERSION}"));
+        return Err(format!(
+            "it has format version {version}, but this version of Saltern reads \
+                            only version {VERSION}"
+        ));
     }
     Ok(body)
 }

@@ -315,7 +315,12 @@ impl Index {
 ///
 /// Fails if the record is missing or a row is corrupt.
 fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<OpenJob, StoreError> {
-    let missing_record = || StoreError::corrupt(format!("open job {jid}"), "its record is missing from the cluster state");
+    let missing_record = || {
+        StoreError::corrupt(
+            format!("open job {jid}"),
+            "its record is missing from the cluster state",
+        )
+    };
     let row = job::get(kv, jid)?.ok_or_else(missing_record)?;
     let spec = row
         .job
@@ -361,7 +366,10 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
             // A queued minion has no progress row, so this status is never stored.
             Progress::Held => {
-                return Err(StoreError::corrupt(format!("open job {jid}"), "a minion has the stored status `held`, which is never written"));
+                return Err(StoreError::corrupt(
+                    format!("open job {jid}"),
+                    "a minion has the stored status `held`, which is never written",
+                ));
             }
 
             // These minions are finished without a return, so they belong to no set.

@@ -122,7 +122,10 @@ impl MarkRow {
             .ok()
             .filter(|len| usize::from(*len) <= SLOT_BYTES - HEADER_BYTES);
         let len = len.ok_or_else(|| {
-            format!("the record has {} bytes, which is too large for the file; this is a bug", record.len())
+            format!(
+                "the record has {} bytes, which is too large for the file; this is a bug",
+                record.len()
+            )
         })?;
 
         let mut body = Vec::with_capacity(SLOT_BYTES);
@@ -177,8 +180,9 @@ pub(crate) struct MarkContents {
 ///
 /// Fails with `Corrupt` if the file has the wrong size or both copies of the record are unreadable.
 pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreError> {
-    let corrupt =
-        |cause: String| StoreError::corrupt(format!("the Raft log's sync record {}", path.display()), cause);
+    let corrupt = |cause: String| {
+        StoreError::corrupt(format!("the Raft log's sync record {}", path.display()), cause)
+    };
     if bytes.len() != FILE_BYTES {
         return Err(corrupt(format!("it has {} bytes instead of {FILE_BYTES}", bytes.len())));
     }
@@ -195,7 +199,9 @@ pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<MarkContents, StoreErr
         (Err(cause), Ok(b)) => {
             Ok(MarkContents { row: b, torn_slot: Some((0, cause)), newest_slot: 1 })
         }
-        (Err(a), Err(b)) => Err(corrupt(format!("both copies of the record are unreadable: {a}; {b}"))),
+        (Err(a), Err(b)) => {
+            Err(corrupt(format!("both copies of the record are unreadable: {a}; {b}")))
+        }
     }
 }
 
@@ -237,7 +243,10 @@ impl Mark {
         engine.replace_file(path, &[slot.as_slice(), &slot].concat())?;
         match Self::open(engine, path)? {
             Some((mark, _)) => Ok(mark),
-            None => Err(write_error(path, "the file disappeared immediately after it was created".into())),
+            None => Err(write_error(
+                path,
+                "the file disappeared immediately after it was created".into(),
+            )),
         }
     }
 

@@ -133,7 +133,7 @@ impl Fetcher {
                 }
 
                 return Err(format!(
-                    "cannot download revisions from master {}: {cause}",
+                    "cannot download revisions from {}: {cause}",
                     peers::name(&local.consensus, from)
                 ));
             }
@@ -205,9 +205,12 @@ impl Fetcher {
         let Some((from, want)) = source else {
             let examples: Vec<String> =
                 missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
-            let cause =
-                format!("no reachable master has revision {} of the {} tree; see \
-                         runbook/files-lag.md in the documentation", examples.join(" or "), local.tree);
+            let cause = format!(
+                "no reachable master has revision {} of the {} tree; see \
+                         runbook/files-lag.md in the documentation",
+                examples.join(" or "),
+                local.tree
+            );
             if local.consensus.quorum().fresh {
                 local.state.send_modify(|state| state.lost = missing);
             }
@@ -237,24 +240,27 @@ impl Fetcher {
         loop {
             // Request the next part. `size` is the size of the whole pack. The error messages refer
             // to the source master as "it".
-            let (size, data) =
-                match peers::send_call(local, download.from, download.next_call()).await {
-                    // The source is still creating the pack.
-                    Ok(FilesReply::Working)
-                        if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
-                    {
-                        continue;
-                    }
-                    Ok(FilesReply::Working) => return Err("timed out waiting for that master to prepare the download".into()),
-                    Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
-                        (size, data)
-                    }
-                    Err(PeerCallError::Failed(cause)) => return Err(cause),
-                    Ok(_) | Err(PeerCallError::Unreachable) => {
-                        self.interrupted = (download.received_bytes > 0).then_some(download);
-                        return Err("that master is not responding".into());
-                    }
-                };
+            let (size, data) = match peers::send_call(local, download.from, download.next_call())
+                .await
+            {
+                // The source is still creating the pack.
+                Ok(FilesReply::Working)
+                    if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
+                {
+                    continue;
+                }
+                Ok(FilesReply::Working) => {
+                    return Err("timed out waiting for that master to prepare the download".into());
+                }
+                Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
+                    (size, data)
+                }
+                Err(PeerCallError::Failed(cause)) => return Err(cause),
+                Ok(_) | Err(PeerCallError::Unreachable) => {
+                    self.interrupted = (download.received_bytes > 0).then_some(download);
+                    return Err("that master is not responding".into());
+                }
+            };
 
             last_progress = local.consensus.clock().monotonic();
 

@@ -31,8 +31,10 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum RevisionUnavailable {
     /// The replicated state lists the revision neither as a recent one nor as needed by an open
     /// job, so no master serves it.
-    #[error("revision {0} is unknown or too old to be used; list the usable revisions with \
-             `saltern files log`")]
+    #[error(
+        "revision {0} is unknown or too old to be used; list the usable revisions with \
+             `saltern files log`"
+    )]
     Unusable(ObjectId),
     /// This master does not have the revision yet, but another master may.
     #[error("this master does not have revision {0} yet; try again, or use another master")]
@@ -478,6 +480,9 @@ mod tests {
 
         let reply = call_as_peer(&cluster, FilesCall::Read { transfer: 7, offset: 1 }).await;
 
-        assert_eq!(reply, Err("the prepared download is no longer available on that master".into()));
+        assert_eq!(
+            reply,
+            Err("the prepared download is no longer available on that master".into())
+        );
     }
 }

@@ -110,7 +110,9 @@ impl Packs {
         };
 
         match tokio::time::timeout(WORKING_AFTER, part).await {
-            Ok(part) => part.unwrap_or_else(|| Err("the prepared download is no longer available on that master".into())),
+            Ok(part) => part.unwrap_or_else(|| {
+                Err("the prepared download is no longer available on that master".into())
+            }),
             Err(_) => Ok(FilesReply::Working),
         }
     }

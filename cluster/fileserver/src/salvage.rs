@@ -175,7 +175,8 @@ impl fmt::Display for Losses {
         // An environment falls back to its newest revision that is not lost.
         for record in &self.wanted.environments {
             let EnvironmentRecord { tree, name, current, .. } = record;
-            let loss_text = format!("{tree}/{name} lost its current revision {}", current.commit.short());
+            let loss_text =
+                format!("{tree}/{name} lost its current revision {}", current.commit.short());
             match record.revisions().find(|revision| !self.lost.contains(&(*tree, revision.commit)))
             {
                 Some(intact) if intact == current => {}
@@ -188,10 +189,11 @@ impl fmt::Display for Losses {
                         intact.time
                     )?;
                 }
-                None => {
-                    writeln!(f, "removed         {loss_text} and all earlier ones; push the files \
-                                 again")?
-                }
+                None => writeln!(
+                    f,
+                    "removed         {loss_text} and all earlier ones; push the files \
+                                 again"
+                )?,
             }
         }
 
@@ -221,8 +223,13 @@ mod tests {
 
         let report = losses(&cluster, &[base, dev]).to_string();
 
-        let fallback = format!("lost its current revision {} and reverts to revision {}", base.short(), intact.short());
-        let removal = format!("files/dev lost its current revision {} and all earlier ones", dev.short());
+        let fallback = format!(
+            "lost its current revision {} and reverts to revision {}",
+            base.short(),
+            intact.short()
+        );
+        let removal =
+            format!("files/dev lost its current revision {} and all earlier ones", dev.short());
         assert!(report.contains("1 of 3 revisions"), "{report}");
         assert!(report.contains(&fallback), "{report}");
         assert!(report.contains(&removal), "{report}");

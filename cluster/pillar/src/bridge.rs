@@ -61,7 +61,8 @@ impl BridgePool {
     ) -> Result<Value, String> {
         if !self.config.enabled {
             return Err("this function or module is not built in on masters; set \
-                                `salt_bridge: true` on all masters to run it with stock Salt".into());
+                                `salt_bridge: true` on all masters to run it with stock Salt"
+                .into());
         }
 
         let idle = || self.idle.lock();
@@ -129,7 +130,9 @@ impl Tree for NoFiles {
     }
 
     fn list(&self, _: &str) -> io::Result<Vec<String>> {
-        Err(io::Error::other("Python code on a master cannot read salt:// files; import the file \
-                              with Jinja instead"))
+        Err(io::Error::other(
+            "Python code on a master cannot read salt:// files; import the file \
+                              with Jinja instead",
+        ))
     }
 }

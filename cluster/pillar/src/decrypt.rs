@@ -48,8 +48,11 @@ impl Decrypter {
         let plain =
             self.programs.stdout(command.env("GNUPGHOME", &self.keydir), ciphertext.as_bytes());
         let plain = plain.map_err(|cause| {
-            format!("cannot decrypt a pillar value: {cause}; check that every master has the \
-                     decryption key in {}", self.keydir.display())
+            format!(
+                "cannot decrypt a pillar value: {cause}; check that every master has the \
+                     decryption key in {}",
+                self.keydir.display()
+            )
         })?;
 
         let mut cache = self.plaintexts.lock();

@@ -109,7 +109,9 @@ impl RenderError {
             Self::Broken { place: Some(place), .. } => {
                 format!("{place}: run `saltern pillar show {minion}` to see the error")
             }
-            Self::Broken { place: None, .. } => format!("run `saltern pillar show {minion}` to see the error"),
+            Self::Broken { place: None, .. } => {
+                format!("run `saltern pillar show {minion}` to see the error")
+            }
             Self::Later(cause) => cause.clone(),
         }
     }

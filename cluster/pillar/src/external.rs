@@ -32,8 +32,10 @@ pub(crate) fn read(
     let data = match source {
         // A minion id contains no shell metacharacters, but a program may mistake it for an option.
         ExtPillarSource::Command(_) if id.starts_with('-') => {
-            return Err(format!("cannot pass minion id {id} to the command, which would read it as \
-                                an option; use an id that does not begin with '-'"));
+            return Err(format!(
+                "cannot pass minion id {id} to the command, which would read it as \
+                                an option; use an id that does not begin with '-'"
+            ));
         }
 
         // Run the command line with `%s` replaced by the minion id, and parse its output.
@@ -111,7 +113,9 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     );
     match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
-        (status, _) => Err(format!("the server responded with HTTP status {status} instead of 200")),
+        (status, _) => {
+            Err(format!("the server responded with HTTP status {status} instead of 200"))
+        }
     }
 }
 
@@ -135,8 +139,10 @@ fn fill_placeholders(
         let value =
             value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| {
-            format!("cannot fill in the placeholder {open}{name}{close}: its value is missing, \
-                     empty, only dots, or contains '/'")
+            format!(
+                "cannot fill in the placeholder {open}{name}{close}: its value is missing, \
+                     empty, only dots, or contains '/'"
+            )
         })?;
         filled.push_str(before);
         filled.extend(utf8_percent_encode(&value, ENCODED));
@@ -153,12 +159,9 @@ fn from_vault(
     VaultPath { path, nesting_key }: &VaultPath,
     pillar: &Value,
 ) -> Result<Value, String> {
-    let vault = host
-        .master
-        .config
-        .vault
-        .as_ref()
-        .ok_or("Vault is not configured; add the key `vault` to the configuration of every master")?;
+    let vault = host.master.config.vault.as_ref().ok_or(
+        "Vault is not configured; add the key `vault` to the configuration of every master",
+    )?;
 
     // The path may contain `{minion}` and `{pillar[key]}`.
     let path = fill_placeholders(
@@ -173,8 +176,9 @@ fn from_vault(
     // Look up the store that contains the path. Version 2 of the key-value store needs `data/`
     // after the mount point, and nests its response in another `data`.
     let mount = vault_get(host, vault, &format!("sys/internal/ui/mounts/{path}"))?;
-    let prefix =
-        mount["path"].as_str().ok_or_else(|| format!("Vault at {} has no secrets engine mounted at {path}; check the path", vault.url))?;
+    let prefix = mount["path"].as_str().ok_or_else(|| {
+        format!("Vault at {} has no secrets engine mounted at {path}; check the path", vault.url)
+    })?;
     let data = match path.strip_prefix(prefix) {
         Some(rest) if mount["options"]["version"] == "2" => {
             let rest = rest.strip_prefix("data/").unwrap_or(rest);

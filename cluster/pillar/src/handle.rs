@@ -115,8 +115,10 @@ impl Pillars {
             // A location without a line number means that the worker died, not that the parser
             // found an error.
             Err(RenderError::Broken { cause, place: Some(place), .. }) if place == path => {
-                Ok(Some(format!("{cause}; to skip the syntax check of this file, add it to \
-                                 sls_check_ignore")))
+                Ok(Some(format!(
+                    "{cause}; to skip the syntax check of this file, add it to \
+                                 sls_check_ignore"
+                )))
             }
             Err(RenderError::Broken { place: Some(place), .. }) if confidential => {
                 Ok(Some(format!("{place}: syntax error")))
@@ -193,7 +195,9 @@ impl Pillars {
         let (caller, _caller_alive) = oneshot::channel::<()>();
         self.queue(minion_permit, request, move |rendering| {
             if caller.is_closed() {
-                Err(temporary_error("pillar rendering was cancelled because the requester disconnected"))
+                Err(temporary_error(
+                    "pillar rendering was cancelled because the requester disconnected",
+                ))
             } else {
                 work(rendering)
             }
@@ -251,8 +255,10 @@ impl Pillars {
         // a result only if the thread panics.
         start.await.map_err(temporary_error)??;
         result_receiver.await.unwrap_or_else(|_| {
-            Err(RenderError::public_error("the pillar renderer crashed, which is a bug; see the master's \
-                                 log for details"))
+            Err(RenderError::public_error(
+                "the pillar renderer crashed, which is a bug; see the master's \
+                                 log for details",
+            ))
         })
     }
 

@@ -183,8 +183,9 @@ impl RenderHost {
     /// Runs `mine.get`. `first` is the index of its first positional argument in `call`.
     fn mine_get(&self, call: &Invocation, first: usize) -> Result<Value, String> {
         let kind = argument(call, first + 2, "tgt_type").unwrap_or("glob");
-        let kind = TargetKind::from_name(kind)
-            .ok_or_else(|| format!("mine.get does not support tgt_type '{kind}' in pillar templates"))?;
+        let kind = TargetKind::from_name(kind).ok_or_else(|| {
+            format!("mine.get does not support tgt_type '{kind}' in pillar templates")
+        })?;
         let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
         let function = argument(call, first + 1, "fun")?;
 
@@ -215,16 +216,19 @@ impl RenderHost {
             .keys()
             .find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
         {
-            return Err(format!("the argument {other} is not supported for commands in pillar \
-                                templates; use only cmd, python_shell and stdin"));
+            return Err(format!(
+                "the argument {other} is not supported for commands in pillar \
+                                templates; use only cmd, python_shell and stdin"
+            ));
         }
 
         let line = argument(call, 0, "cmd")?;
         let mut command = shell(line);
         if call.keywords.get("python_shell") == Some(&false.into()) {
             let arguments = shlex::split(line).unwrap_or_default();
-            let (program, arguments) =
-                arguments.split_first().ok_or("invalid command: it is empty or has an unclosed quote")?;
+            let (program, arguments) = arguments
+                .split_first()
+                .ok_or("invalid command: it is empty or has an unclosed quote")?;
             command = Command::new(program);
             command.args(arguments);
         }
@@ -264,12 +268,15 @@ impl RenderHost {
             // All remaining functions access the master's host, which must be enabled.
             function if !HOST_FUNCTIONS.contains(&function) => {
                 Err("this function is not built in for pillar templates, which are rendered on \
-                     masters".into())
+                     masters"
+                    .into())
             }
-            _ if !self.master.config.host_access => Err("pillar templates are not allowed to access the master's host; \
+            _ if !self.master.config.host_access => {
+                Err("pillar templates are not allowed to access the master's host; \
                                  use ext_pillar, or set `pillar_host_access: true` on all \
                                  masters"
-                .into()),
+                    .into())
+            }
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {
@@ -381,7 +388,9 @@ impl saltern_sls::Host for RenderHost {
 /// Returns the string argument of `call` that is at position `index` or has the keyword `name`.
 fn argument<'a>(call: &'a Invocation, index: usize, name: &str) -> Result<&'a str, String> {
     let value = call.arguments.get(index).or(call.keywords.get(name));
-    value.and_then(Value::as_str).ok_or_else(|| format!("the argument {name} is missing or is not a string"))
+    value
+        .and_then(Value::as_str)
+        .ok_or_else(|| format!("the argument {name} is missing or is not a string"))
 }
 
 /// Converts an error to its message, for use with `map_err`.

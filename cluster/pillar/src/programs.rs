@@ -40,10 +40,7 @@ impl Programs {
         let output = self.0.block_on(async {
             let mut child = command.spawn()?;
             let timed_out = |_| {
-                Err(io::Error::other(format!(
-                    "timed out after {} s",
-                    PROGRAM_TIMEOUT.as_secs()
-                )))
+                Err(io::Error::other(format!("timed out after {} s", PROGRAM_TIMEOUT.as_secs())))
             };
             let output = tokio::time::timeout(PROGRAM_TIMEOUT, communicate(&mut child, input))
                 .await
@@ -58,7 +55,10 @@ impl Programs {
         });
 
         output.map_err(|error| {
-            format!("cannot run {} on the master: {error}", command.as_std().get_program().display())
+            format!(
+                "cannot run {} on the master: {error}",
+                command.as_std().get_program().display()
+            )
         })
     }
 
@@ -74,7 +74,10 @@ impl Programs {
             ..=STDERR_BYTES_MAX => String::from_utf8_lossy(&stderr).trim().to_owned(),
             bytes => format!("its error output is too long to show ({bytes} bytes)"),
         };
-        Err(format!("{} failed on the master ({status}): {details}", command.as_std().get_program().display()))
+        Err(format!(
+            "{} failed on the master ({status}): {details}",
+            command.as_std().get_program().display()
+        ))
     }
 
     /// Performs an HTTP GET with `curl`, and returns the status code and the body. `options` are
@@ -129,7 +132,9 @@ async fn read_bounded(stream: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<
         && stream.take(PILLAR_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).await?
             > PILLAR_BYTES_MAX
     {
-        return Err(io::Error::other(format!("its output exceeds the limit of {PILLAR_BYTES_MAX} bytes")));
+        return Err(io::Error::other(format!(
+            "its output exceeds the limit of {PILLAR_BYTES_MAX} bytes"
+        )));
     }
     Ok(bytes)
 }

@@ -112,8 +112,10 @@ impl Rendering {
         let mut grains = grains.map_or_else(|| master.tables().grains(&minion), Ok)?;
         let labels = master.tables().labels(&minion)?;
         if !has_reported_grains(&grains) {
-            return Err(RenderError::Later(format!("minion {minion} has not reported its grains yet; try again once \
-                                 it has connected")));
+            return Err(RenderError::Later(format!(
+                "minion {minion} has not reported its grains yet; try again once \
+                                 it has connected"
+            )));
         }
 
         // Overwrite the id and labels, so that the minion cannot forge them.

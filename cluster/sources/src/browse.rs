@@ -209,8 +209,10 @@ impl Browser<'_> {
         let Self { tree, environment, .. } = self;
         ApiError::new(
             ApiErrorCode::NotFound,
-            format!("{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see \
-                     what exists"),
+            format!(
+                "{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see \
+                     what exists"
+            ),
         )
     }
 }

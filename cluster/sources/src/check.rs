@@ -144,8 +144,10 @@ impl Candidate {
                 entry.kind.is_file() && checked.listing.get(*path) != Some(entry)
             });
             let warn = |(path, _)| {
-                format!("{path} is not served, because a source with higher priority has a file \
-                         with the same path; list the sources with `saltern files environments`")
+                format!(
+                    "{path} is not served, because a source with higher priority has a file \
+                         with the same path; list the sources with `saltern files environments`"
+                )
             };
             warnings.extend(hidden.take(FINDINGS_MAX).map(warn));
         }

@@ -500,7 +500,9 @@ pub(crate) fn concurrent_change_error(
     current: Option<&FileRevision>,
 ) -> ApiError {
     let by = current
-        .map(|current| format!(" ({} changed it to revision {})", current.by, current.commit.short()))
+        .map(|current| {
+            format!(" ({} changed it to revision {})", current.by, current.commit.short())
+        })
         .unwrap_or_default();
     let message = format!(
         "environment {tree}/{environment} was changed at the same time{by}, so your change was \
@@ -549,7 +551,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
 pub(crate) fn as_git_repository(
     repository: &Arc<dyn Repository>,
 ) -> Result<&GitRepository, RepositoryError> {
-    GitRepository::downcast(&**repository)
-        .ok_or_else(|| RepositoryError::Io("this master's files are not stored in a git repository; this is \
-                                 a bug".into()))
+    GitRepository::downcast(&**repository).ok_or_else(|| {
+        RepositoryError::Io(
+            "this master's files are not stored in a git repository; this is \
+                                 a bug"
+                .into(),
+        )
+    })
 }

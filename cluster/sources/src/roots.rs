@@ -186,8 +186,10 @@ impl RootsWatcher {
             }
             scans = next;
         }
-        Err(invalid("cannot publish the directories because their files keep changing; exclude \
-                     logs and similar files with file_ignore_glob"))
+        Err(invalid(
+            "cannot publish the directories because their files keep changing; exclude \
+                     logs and similar files with file_ignore_glob",
+        ))
     }
 
     /// Stores each scanned directory as a git commit (a layer) and publishes these in place of
@@ -287,8 +289,10 @@ impl RootsWatcher {
 
 /// Builds the error for a watched directory that has become empty.
 fn emptied(what: &str) -> ApiError {
-    invalid(format!("{what} is empty, so the previous files are still served; restore the files, \
-                     or create a file such as .keep to publish an empty directory"))
+    invalid(format!(
+        "{what} is empty, so the previous files are still served; restore the files, \
+                     or create a file such as .keep to publish an empty directory"
+    ))
 }
 
 /// Returns the command line with which an operator removes the sources of `kind` from an

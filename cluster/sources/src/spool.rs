@@ -242,7 +242,9 @@ pub(crate) async fn read_part(
     let mut part = Vec::new();
     match tokio::time::timeout(PART_TIMEOUT, body.take(bytes).read_to_end(&mut part)).await {
         Ok(Ok(_)) => Ok(part),
-        Ok(Err(_)) | Err(_) => Err(invalid("the upload to the master was interrupted or timed out; try again")),
+        Ok(Err(_)) | Err(_) => {
+            Err(invalid("the upload to the master was interrupted or timed out; try again"))
+        }
     }
 }
 

@@ -66,7 +66,8 @@ impl fmt::Display for UnwatchedRoots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { master, environment, .. } = self;
         let key = configuration_key(self.tree);
-        let reason = if self.is_member { "is not responding" } else { "is no longer in the cluster" };
+        let reason =
+            if self.is_member { "is not responding" } else { "is no longer in the cluster" };
         write!(
             f,
             "{key} of {environment}: edits are not published, because master {master}, which \

@@ -102,9 +102,9 @@ pub async fn receive(
             .missing(&Vec::from_iter(root.modes.into_iter().chain([root.files])))?
             .first()
         {
-            Some(id) => {
-                Err(RepositoryError::Refused(format!("the push is incomplete: object {id} is missing; push again")))
-            }
+            Some(id) => Err(RepositoryError::Refused(format!(
+                "the push is incomplete: object {id} is missing; push again"
+            ))),
             None => layer::from_root(&**repository, root),
         }
     });

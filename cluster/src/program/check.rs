@@ -165,7 +165,10 @@ mod tests {
             detail: "entry 7".into(),
         };
         CheckReport {
-            items: vec![item("the Raft log", verdict), item("the Raft log's sync record", CheckVerdict::Intact)],
+            items: vec![
+                item("the Raft log", verdict),
+                item("the Raft log's sync record", CheckVerdict::Intact),
+            ],
         }
     }
 

@@ -3,7 +3,6 @@
 //! Connections are not reused, because masters limit their number and an operator's program sends
 //! few requests. A connection's task ends when its [`Reply`] is dropped.
 
-use saltern_wire::time::human;
 use crate::AttemptError;
 use crate::server::{Server, Token};
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use saltern_wire::RequestId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
 use saltern_wire::api::{CA_HEADER, DEADLINE_HEADER, REQUEST_HEADER};
 use saltern_wire::crypto::Fingerprint;
+use saltern_wire::time::human;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -92,7 +92,9 @@ impl Reply {
     pub async fn bytes(self, bytes_max: usize, timeout: Duration) -> Result<Bytes, AttemptError> {
         match tokio::time::timeout(timeout, Limited::new(self.body, bytes_max).collect()).await {
             Ok(Ok(collected)) => Ok(collected.to_bytes()),
-            Ok(Err(error)) => Err(unreachable(format!("the response was interrupted: {error}"), true)),
+            Ok(Err(error)) => {
+                Err(unreachable(format!("the response was interrupted: {error}"), true))
+            }
             Err(_) => Err(unreachable(
                 format!("timed out after {} s while reading the response", timeout.as_secs()),
                 true,
@@ -269,8 +271,10 @@ fn build_http_request(
     // Marking the credentials as sensitive keeps them out of debug output.
     if let Some(authorization) = authorization {
         let mut value = HeaderValue::try_from(authorization).map_err(|error| {
-            AttemptError::Malformed(format!("the API token contains characters that are invalid in an HTTP \
-                                 header: {error}"))
+            AttemptError::Malformed(format!(
+                "the API token contains characters that are invalid in an HTTP \
+                                 header: {error}"
+            ))
         })?;
         value.set_sensitive(true);
         builder = builder.header(AUTHORIZATION, value);
@@ -278,7 +282,10 @@ fn build_http_request(
 
     let body = Full::new(api_request.body.clone().unwrap_or_default());
     builder.body(body).map_err(|error| {
-        AttemptError::Malformed(format!("invalid API request for {:?}: {error}", api_request.target))
+        AttemptError::Malformed(format!(
+            "invalid API request for {:?}: {error}",
+            api_request.target
+        ))
     })
 }
 

@@ -68,8 +68,10 @@ impl Trust<'_> {
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// The CA file cannot be read or has no usable certificate.
-    #[error("cannot use the CA file {path}: {cause}; specify a PEM file with the cluster's CA \
-             certificate")]
+    #[error(
+        "cannot use the CA file {path}: {cause}; specify a PEM file with the cluster's CA \
+             certificate"
+    )]
     File {
         /// The path of the file.
         path: String,

@@ -95,7 +95,11 @@ async fn until_silent(server: &Server) -> AttemptError {
             misses + 1
         };
     }
-    AttemptError::Unreachable { cause: "the master stopped responding during the upload".into(), sent: true, forbidden: false }
+    AttemptError::Unreachable {
+        cause: "the master stopped responding during the upload".into(),
+        sent: true,
+        forbidden: false,
+    }
 }
 
 /// Builds a request without a body, a request id or a deadline.

@@ -127,7 +127,10 @@ impl Budget {
     pub(crate) fn add_bytes(&mut self, path: &str, size: u64) -> Result<(), RepositoryError> {
         self.content_bytes = self.content_bytes.saturating_add(size);
         let excess = if size > FILE_BYTES_MAX {
-            format!("{path} has {size} bytes, which exceeds the limit of {} GiB for a file", FILE_BYTES_MAX >> 30)
+            format!(
+                "{path} has {size} bytes, which exceeds the limit of {} GiB for a file",
+                FILE_BYTES_MAX >> 30
+            )
         } else if self.content_bytes > TREE_BYTES_MAX {
             format!("the file tree exceeds the limit of {} GiB", TREE_BYTES_MAX >> 30)
         } else {
@@ -185,7 +188,8 @@ pub(crate) fn read_modes(
     {
         return refuse(
             "the push's list of file modes is longer than the largest allowed tree needs; list \
-             each file only once".into(),
+             each file only once"
+                .into(),
         );
     }
     Ok(Modes::parse(&content)?)

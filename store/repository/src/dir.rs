@@ -390,10 +390,10 @@ impl Scanner<'_> {
                 self.budget.add_bytes(path, fingerprint.size)?;
                 return Ok(Some(Node::File(fingerprint)));
             }
-            Ok(ExaminedEntry::Other) => {
-                self.notes.push(format!("{path} was skipped because it is neither a regular file nor a \
-                                 directory"))
-            }
+            Ok(ExaminedEntry::Other) => self.notes.push(format!(
+                "{path} was skipped because it is neither a regular file nor a \
+                                 directory"
+            )),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.notes.push(dangling_link_note(path))
             }
@@ -442,7 +442,10 @@ fn unreadable(root: &Path, path: &str, error: &io::Error) -> RepositoryError {
 
     let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
         let user = rustix::process::geteuid().as_raw();
-        format!("grant read access with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`", root.display())
+        format!(
+            "grant read access with `setfacl -R -m u:{user}:rX,d:u:{user}:rX {}`",
+            root.display()
+        )
     } else {
         "check the path".to_owned()
     };

@@ -447,8 +447,11 @@ impl<E: LogEntry> Log<E> {
     /// fit into the file that records how far the log was synced (the durable mark).
     pub fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) {
         if vote.len() > mark::VALUE_BYTES_MAX {
-            let cause = format!("cannot save a Raft vote of {} bytes: it exceeds the size limit, \
-                                 which is a bug", vote.len());
+            let cause = format!(
+                "cannot save a Raft vote of {} bytes: it exceeds the size limit, \
+                                 which is a bug",
+                vote.len()
+            );
             done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));
             return;
         }
@@ -671,8 +674,11 @@ impl<E: LogEntry> Tail<E> {
 ///
 /// Fails with [`StoreError::Corrupt`] if the row is too short.
 pub(crate) fn decode_purge_point(row: &[u8]) -> Result<PurgePoint, StoreError> {
-    let (index, position) = row
-        .split_first_chunk::<8>()
-        .ok_or_else(|| StoreError::corrupt("the record of the Raft log's first entry", "it is too short to contain a log index"))?;
+    let (index, position) = row.split_first_chunk::<8>().ok_or_else(|| {
+        StoreError::corrupt(
+            "the record of the Raft log's first entry",
+            "it is too short to contain a log index",
+        )
+    })?;
     Ok(PurgePoint { index: u64::from_be_bytes(*index), position: position.to_vec() })
 }

@@ -159,25 +159,24 @@ impl<E: LogEntry> Writer<E> {
             wake: Condvar::new(),
         });
 
-        let thread =
-            match flush {
-                FlushBy::Caller => None,
-                FlushBy::Thread => {
-                    let writer_state = writer_state.clone();
-                    let spawned =
-                        std::thread::Builder::new().name("log-writer".into()).spawn(move || {
-                            // Every Raft commit waits for this thread on a majority of masters.
-                            raise_priority();
-                            if let Err(error) = writer_state.run() {
-                                writer_state.shut_down_after_failure(&error);
-                            }
-                        });
+        let thread = match flush {
+            FlushBy::Caller => None,
+            FlushBy::Thread => {
+                let writer_state = writer_state.clone();
+                let spawned =
+                    std::thread::Builder::new().name("log-writer".into()).spawn(move || {
+                        // Every Raft commit waits for this thread on a majority of masters.
+                        raise_priority();
+                        if let Err(error) = writer_state.run() {
+                            writer_state.shut_down_after_failure(&error);
+                        }
+                    });
 
-                    Some(spawned.map_err(|error| {
-                        StoreError::file("starting the Raft log's writer thread", dir, &error)
-                    })?)
-                }
-            };
+                Some(spawned.map_err(|error| {
+                    StoreError::file("starting the Raft log's writer thread", dir, &error)
+                })?)
+            }
+        };
 
         Ok(Arc::new(Self { shared: writer_state, thread }))
     }

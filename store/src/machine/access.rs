@@ -9,7 +9,6 @@
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
 
-use saltern_wire::time::human_millis;
 use super::{ApplyError, Transaction, batch};
 use crate::command::{AccessCommand, Command, CommandError, JobCommand, Reply};
 use crate::error::StoreError;
@@ -22,6 +21,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::access::{Actor, Denied, Grant, Role, TokenId, check_name};
 use saltern_wire::crypto::Signed;
 use saltern_wire::job::Job;
+use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -96,8 +96,11 @@ pub(super) fn apply(
         }
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
-                return Err(CommandError::Invalid(format!("cannot sign out of the web UI: the session's expiry time {until} \
-                                 is too far in the future")).into());
+                return Err(CommandError::Invalid(format!(
+                    "cannot sign out of the web UI: the session's expiry time {until} \
+                                 is too far in the future"
+                ))
+                .into());
             }
 
             // The session counts as signed out for as long as this timer row exists.
@@ -124,7 +127,9 @@ fn validate_new_token(
     grant.check().map_err(invalid)?;
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         return Err(CommandError::Invalid(format!(
-            "invalid token lifetime of {}; specify between {} and 366 days", human_millis(ttl_ms), human_millis(TTL_MS_MIN)
+            "invalid token lifetime of {}; specify between {} and 366 days",
+            human_millis(ttl_ms),
+            human_millis(TTL_MS_MIN)
         )));
     }
 
@@ -293,5 +298,6 @@ fn load_job(read: &impl Read, jid: JobId) -> Result<Option<(Job, RoaringBitmap)>
 
 /// Decodes a stored job without verifying its signature. Fails if the job is corrupt.
 fn decode_stored_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
+    job.decode_unverified()
+        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
 }

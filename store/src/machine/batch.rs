@@ -27,7 +27,6 @@
 //!
 //! A job that was sent to all its minions at once cannot be paused, because no minions are queued.
 
-use saltern_wire::time::human_millis;
 use super::job::{self, Involvement};
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, Reply};
@@ -40,6 +39,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy, EndReason, JobStatus, WAIT_MS_MAX};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
+use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, Ordinal};
 use std::time::Duration;
 
@@ -83,8 +83,11 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
 /// accepting the job is out of range.
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
-        return Err(CommandError::Invalid(format!("invalid batch size {}; specify at least 1 minion, or a \
-                                 percentage above 0% and up to 100%", policy.size)));
+        return Err(CommandError::Invalid(format!(
+            "invalid batch size {}; specify at least 1 minion, or a \
+                                 percentage above 0% and up to 100%",
+            policy.size
+        )));
     }
 
     if policy.wait_ms > WAIT_MS_MAX {
@@ -411,10 +414,9 @@ fn require_open_job<'a>(
         .into());
     }
 
-    tx.index
-        .open
-        .get(&jid)
-        .ok_or_else(|| CommandError::NotFound(format!("job {jid} not found; see `saltern job list`")).into())
+    tx.index.open.get(&jid).ok_or_else(|| {
+        CommandError::NotFound(format!("job {jid} not found; see `saltern job list`")).into()
+    })
 }
 
 /// Marks a minion as expired because it did not accept a batched job in time.

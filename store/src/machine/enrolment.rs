@@ -38,11 +38,7 @@ pub(super) fn apply(
         EnrolmentCommand::Allow(request) => add_enrolments(tx, request).map(|()| None),
         EnrolmentCommand::Redeem(minion, proof) => redeem(tx, minion, proof),
         EnrolmentCommand::Revoke(id) => {
-            let not_found = || {
-                format!(
-                    "enrolment {id} not found; see `saltern enrolment list`"
-                )
-            };
+            let not_found = || format!("enrolment {id} not found; see `saltern enrolment list`");
             delete_enrolment(tx, *id)?.ok_or_else(|| CommandError::NotFound(not_found()))?;
             Ok(None)
         }

@@ -245,7 +245,9 @@ fn require_unchanged(
     }
 
     let happened = match row.current() {
-        Some(current) => format!("{} changed it to revision {}", current.by, current.commit.short()),
+        Some(current) => {
+            format!("{} changed it to revision {}", current.by, current.commit.short())
+        }
         None => "it was removed".to_owned(),
     };
     Err(CommandError::Conflict(format!(
@@ -346,9 +348,10 @@ fn check_holders(
 
     for holder in holders {
         if !master::is_known(&tx.overlay, *holder)? {
-            return Err(
-                refuse(format!("master {holder}, which stored a copy, has left the cluster")).into()
-            );
+            return Err(refuse(format!(
+                "master {holder}, which stored a copy, has left the cluster"
+            ))
+            .into());
         }
     }
 

@@ -167,9 +167,9 @@ fn validate_job(tx: &Transaction<'_>, job: &Signed<Job>) -> Result<Job, ApplyErr
         .into());
     }
 
-    let decoded_job = job
-        .decode_unverified()
-        .map_err(|error| CommandError::Invalid(format!("cannot decode the submitted job: {error}; this is a bug")))?;
+    let decoded_job = job.decode_unverified().map_err(|error| {
+        CommandError::Invalid(format!("cannot decode the submitted job: {error}; this is a bug"))
+    })?;
     if let Some(ca) = &tx.index.ca
         && ca.cluster != decoded_job.cluster
     {

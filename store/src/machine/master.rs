@@ -7,7 +7,6 @@
 //! Master ids are never reused. A joining master that repeats its request gets the same id, until
 //! it has caught up and is serving. After that, no join request can change anything about it.
 
-use saltern_wire::time::human_millis;
 use super::{ApplyError, Transaction};
 use crate::command::{CommandError, Effect, MasterCommand, Reply};
 use crate::error::StoreError;
@@ -17,6 +16,7 @@ use crate::table::timeline::{self, TimerKind};
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::limits::{MASTERS_MAX, NAME_BYTES_MAX};
 use saltern_wire::master::{MasterList, MasterState};
+use saltern_wire::time::human_millis;
 use saltern_wire::{ClusterId, MasterId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -167,7 +167,9 @@ pub(super) fn verify_master_list(
 ) -> Result<MasterList, CommandError> {
     let listed = master_list
         .verify(ca)
-        .map_err(|error| CommandError::Invalid(format!("cannot verify the new master list: {error}")))?
+        .map_err(|error| {
+            CommandError::Invalid(format!("cannot verify the new master list: {error}"))
+        })?
         .into_inner();
     validate_master_list(&listed, cluster)?;
     Ok(listed)
@@ -219,16 +221,20 @@ fn create_join_token(
     if ttl_ms == 0 || ttl_ms > TOKEN_TTL_MS_MAX || uses == 0 {
         return Err(CommandError::Invalid(format!(
             "invalid join token request (uses: {uses}, lifetime: {}); specify at least one use, \
-             and a lifetime between 1 ms and {}", human_millis(ttl_ms), human_millis(TOKEN_TTL_MS_MAX)
+             and a lifetime between 1 ms and {}",
+            human_millis(ttl_ms),
+            human_millis(TOKEN_TTL_MS_MAX)
         ))
         .into());
     }
 
     if master::token(&tx.overlay, secret_hash)?.is_some() {
-        return Err(
-            CommandError::Conflict("this join token already exists; create another with `saltern \
-                                 cluster join-token`".into()).into()
-        );
+        return Err(CommandError::Conflict(
+            "this join token already exists; create another with `saltern \
+                                 cluster join-token`"
+                .into(),
+        )
+        .into());
     }
 
     if master::count_tokens(&tx.overlay, TOKENS_MAX)? >= TOKENS_MAX {
@@ -282,8 +288,11 @@ fn join(
     // accepted in the meantime.
     let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
-        return Err(refuse("the cluster encryption key is being rotated, which invalidates every \
-                           join token").into());
+        return Err(refuse(
+            "the cluster encryption key is being rotated, which invalidates every \
+                           join token",
+        )
+        .into());
     }
 
     // Abandoned joins with the same name or key are deleted. Any other clash is a conflict.

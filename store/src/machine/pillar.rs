@@ -90,11 +90,8 @@ fn change_labels(
 /// Returns the pillar secret `name`. Fails if the name is invalid or there is no such secret.
 fn require_secret(tx: &Transaction<'_>, name: &str) -> Result<SealedSecret, ApplyError> {
     check_word("secret name", name).map_err(invalid)?;
-    let missing = || {
-        CommandError::NotFound(format!(
-            "secret {name} not found; see `saltern secret list`"
-        ))
-    };
+    let missing =
+        || CommandError::NotFound(format!("secret {name} not found; see `saltern secret list`"));
     Ok(pillar::secret(&tx.overlay, name)?.ok_or_else(missing)?)
 }
 

@@ -113,7 +113,10 @@ fn is_refusal(parts: u16, body: &[u8]) -> bool {
 /// valid.
 fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
     if part.parts == 0 || part.part >= part.parts || part.parts > PARTS_MAX {
-        return Some(format!("invalid part number {} of {}, which is a bug in the minion", part.part, part.parts));
+        return Some(format!(
+            "invalid part number {} of {}, which is a bug in the minion",
+            part.part, part.parts
+        ));
     }
 
     if part.body.len() > RETURN_PART_BYTES_MAX {
@@ -128,9 +131,12 @@ fn malformed_reason(tx: &Transaction<'_>, part: &ReturnPart) -> Option<String> {
 /// Returns an error message if a return of this size exceeds the setting `return_bytes_max`.
 fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
-    let reason =
-        || format!("it has at least {bytes} bytes, which exceeds the limit of {max}; return less \
-                    data, or raise the setting return_bytes_max");
+    let reason = || {
+        format!(
+            "it has at least {bytes} bytes, which exceeds the limit of {max}; return less \
+                    data, or raise the setting return_bytes_max"
+        )
+    };
     (bytes > max).then(reason)
 }
 

@@ -85,9 +85,10 @@ fn commit_to_next_secret(
 
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
         let len = drawn.secret_check.len();
-        let cause =
-            format!("invalid new cluster encryption key: its check value has {len} bytes instead \
-                     of 1 to {CHECK_BYTES_MAX}; this is a bug");
+        let cause = format!(
+            "invalid new cluster encryption key: its check value has {len} bytes instead \
+                     of 1 to {CHECK_BYTES_MAX}; this is a bug"
+        );
         return Err(CommandError::Invalid(cause).into());
     }
 
@@ -166,8 +167,11 @@ pub(super) fn set_sole_ca_holder(
 
 /// Returns the record of which masters hold the CA's key. Fails if there is no cluster yet.
 fn ca_custody(tx: &Transaction<'_>) -> Result<Custody, ApplyError> {
-    let missing =
-        || CommandError::NotFound("the cluster is not initialised yet; run `saltern-master init`".into());
+    let missing = || {
+        CommandError::NotFound(
+            "the cluster is not initialised yet; run `saltern-master init`".into(),
+        )
+    };
     Ok(meta::ca_custody(&tx.overlay)?.ok_or_else(missing)?)
 }
 
@@ -205,7 +209,8 @@ fn begin_sharing(
     if !holders_are_listed || holders.is_empty() {
         return Err(CommandError::Invalid(
             "cannot redistribute the CA key among the masters: every recipient must be a member \
-             of the cluster, and be listed only once".into(),
+             of the cluster, and be listed only once"
+                .into(),
         )
         .into());
     }
@@ -242,9 +247,10 @@ fn begin_sharing(
             .get(position)
             .is_some_and(|commitment| commitment.matches_share(*dealer, &custody.holders, &sharing))
         {
-            let cause =
-                format!("cannot redistribute the CA key: the proof from master {dealer} is \
-                         missing or does not match that master's part of the key");
+            let cause = format!(
+                "cannot redistribute the CA key: the proof from master {dealer} is \
+                         missing or does not match that master's part of the key"
+            );
             return Err(CommandError::Invalid(cause).into());
         }
     }
@@ -320,7 +326,8 @@ fn complete_sharing(tx: &mut Transaction<'_>, holders: &Holders) -> Result<Reply
     {
         return Err(CommandError::Invalid(
             "cannot finish redistributing the CA key: the reported parts of the key do not match \
-             the planned ones".into(),
+             the planned ones"
+                .into(),
         )
         .into());
     }

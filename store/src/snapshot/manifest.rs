@@ -125,7 +125,9 @@ impl Manifest {
                 || name.starts_with('.')
                 || !name.bytes().all(is_allowed)
             {
-                return Err(refuse(format!("its manifest contains the invalid file name {name:?}")));
+                return Err(refuse(format!(
+                    "its manifest contains the invalid file name {name:?}"
+                )));
             }
         }
 

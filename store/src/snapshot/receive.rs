@@ -118,9 +118,10 @@ impl IncomingSnapshot {
     /// with a wrong digest is deleted, so that it is received again. Also fails on an I/O error.
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
-            return Err(
-                self.snapshot_error(format!("the transfer is incomplete: {} bytes of {} are missing", piece.len, piece.file))
-            );
+            return Err(self.snapshot_error(format!(
+                "the transfer is incomplete: {} bytes of {} are missing",
+                piece.len, piece.file
+            )));
         }
 
         let engine = self.snapshots.engine();

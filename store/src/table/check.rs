@@ -107,9 +107,10 @@ pub(crate) fn check(table: Table, row_key: &[u8], row: &[u8]) -> Result<(), Stor
         Table::Environments => {
             check_key_matches(table, row_key, &decode::<EnvironmentRow>(table, row)?.key())
         }
-        Table::Log | Table::LogMeta => {
-            Err(StoreError::corrupt("the cluster state", "it contains a table that belongs to the Raft log"))
-        }
+        Table::Log | Table::LogMeta => Err(StoreError::corrupt(
+            "the cluster state",
+            "it contains a table that belongs to the Raft log",
+        )),
     }
 }
 

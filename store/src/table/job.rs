@@ -211,7 +211,8 @@ pub(crate) fn slot_subject(jid: JobId, ordinal: Ordinal) -> Vec<u8> {
 /// Fails with [`StoreError::Corrupt`] if the subject is malformed.
 pub(crate) fn parse_jid(subject: &[u8]) -> Result<JobId, StoreError> {
     let digits = subject.try_into().map_err(|_| super::bad_key(Table::Timeline))?;
-    JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("a job id in database table timeline", error))
+    JobId::from_bytes(digits)
+        .map_err(|error| StoreError::corrupt("a job id in database table timeline", error))
 }
 
 /// Parses a timer's identifier, built by [`slot_subject`], into the jid and the minion's number.
@@ -265,8 +266,12 @@ pub(crate) fn progress_of(
 ///
 /// Fails with [`StoreError::Corrupt`] if the row is malformed.
 pub(crate) fn parse_progress(row: &[u8]) -> Result<ProgressRow, StoreError> {
-    let corrupt =
-        || StoreError::corrupt("a row of database table progress", format!("it has the invalid content {row:?}"));
+    let corrupt = || {
+        StoreError::corrupt(
+            "a row of database table progress",
+            format!("it has the invalid content {row:?}"),
+        )
+    };
     let Some((&[1, code], since)) = row.split_first_chunk::<2>() else { return Err(corrupt()) };
     let since = u64::from_be_bytes(since.try_into().map_err(|_| corrupt())?);
     let progress = decode_progress(code).ok_or_else(corrupt)?;

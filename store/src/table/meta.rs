@@ -116,7 +116,9 @@ pub(crate) fn check(name: &[u8], row: &[u8]) -> Result<(), StoreError> {
         // These two are opaque here. The consensus layer encodes and decodes them.
         POSITION | MEMBERSHIP => Ok(()),
         CHAIN if row.len() == 32 => Ok(()),
-        CHAIN => Err(StoreError::corrupt("the cluster state's checksum", "it is not 32 bytes long")),
+        CHAIN => {
+            Err(StoreError::corrupt("the cluster state's checksum", "it is not 32 bytes long"))
+        }
         CHECKS => chain::parse_hash_samples(row).map(drop),
         // The scrub can continue from any position.
         SCRUB => Ok(()),
@@ -139,10 +141,11 @@ fn parse_number(name: &str, row: &[u8]) -> Result<u64, StoreError> {
 }
 
 fn parse_jid(row: &[u8]) -> Result<JobId, StoreError> {
-    let digits = row
-        .try_into()
-        .map_err(|_| StoreError::corrupt("the stored id of the newest job", "it is not 16 bytes long"))?;
-    JobId::from_bytes(digits).map_err(|error| StoreError::corrupt("the stored id of the newest job", error))
+    let digits = row.try_into().map_err(|_| {
+        StoreError::corrupt("the stored id of the newest job", "it is not 16 bytes long")
+    })?;
+    JobId::from_bytes(digits)
+        .map_err(|error| StoreError::corrupt("the stored id of the newest job", error))
 }
 
 fn key(name: &str) -> Key {

@@ -81,7 +81,10 @@ pub(crate) fn decode<T: Encoded>(table: Table, row: &[u8]) -> Result<T, StoreErr
 
 /// Returns the corruption error for a malformed row key in `table`.
 pub(crate) fn bad_key(table: Table) -> StoreError {
-    StoreError::corrupt(format!("a key of database table {}", table.name()), "it has an invalid format")
+    StoreError::corrupt(
+        format!("a key of database table {}", table.name()),
+        "it has an invalid format",
+    )
 }
 
 /// Returns the row key of the log entry at `index`.
@@ -98,8 +101,8 @@ pub(crate) fn log_end() -> Key {
 ///
 /// Fails with [`StoreError::Corrupt`] if the key has the wrong length.
 pub(crate) fn log_index(key: &[u8]) -> Result<u64, StoreError> {
-    let bytes = subject(key)
-        .try_into()
-        .map_err(|_| StoreError::corrupt("the Raft log", "it contains a key that is not a log index"))?;
+    let bytes = subject(key).try_into().map_err(|_| {
+        StoreError::corrupt("the Raft log", "it contains a key that is not a log index")
+    })?;
     Ok(u64::from_be_bytes(bytes))
 }

@@ -119,7 +119,10 @@ pub(crate) fn record(
     row: &ReturnRow,
 ) -> Result<ReturnRecord, StoreError> {
     let corrupt = |cause: &dyn ToString| {
-        StoreError::corrupt(format!("the stored return of minion {minion} for job {jid}"), cause.to_string())
+        StoreError::corrupt(
+            format!("the stored return of minion {minion} for job {jid}"),
+            cause.to_string(),
+        )
     };
 
     let joined;

@@ -35,6 +35,9 @@ impl Tables {
     /// Marks this replica as corrupt because its tables differ from those of a majority of the
     /// masters. From then on it does not serve reads, vote or replicate.
     pub fn mark_diverged(&self, reason: &str) {
-        self.health().record_bad_data(&StoreError::corrupt("this master's copy of the cluster state", reason));
+        self.health().record_bad_data(&StoreError::corrupt(
+            "this master's copy of the cluster state",
+            reason,
+        ));
     }
 }

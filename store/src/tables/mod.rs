@@ -511,7 +511,10 @@ pub(crate) fn dir_name(number: u64) -> String {
 
 /// Returns the corruption error for the live database directory `subdir` being missing from `dir`.
 pub(crate) fn missing_instance_error(dir: &Path, subdir: &str) -> StoreError {
-    StoreError::corrupt(format!("the cluster state in {}", dir.display()), format!("its directory {subdir} is missing"))
+    StoreError::corrupt(
+        format!("the cluster state in {}", dir.display()),
+        format!("its directory {subdir} is missing"),
+    )
 }
 
 /// Returns the corruption error for a `dir` that has the database directory `subdir`, but no

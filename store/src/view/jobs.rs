@@ -399,7 +399,8 @@ impl Tables {
 
 /// Decodes a stored job without verifying its signature. Fails with `Corrupt` if it is malformed.
 fn decode_job(jid: JobId, job: &Signed<Job>) -> Result<Job, StoreError> {
-    job.decode_unverified().map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
+    job.decode_unverified()
+        .map_err(|error| StoreError::corrupt(format!("the stored job {jid}"), error))
 }
 
 /// Builds the public record of a return from its stored `row`, adding the minion's id.

@@ -110,7 +110,10 @@ fn a_push_is_refused_unless_its_masters_still_keep_a_copy() {
     let mut replica = bootstrapped(&TestStorage::memory());
     let late = advance_command(&replica, 1, advance(&replica, 1));
     replica.advance_seconds(31);
-    assert_refused(replica.run(late), "was not published, because the cluster took too long to commit it");
+    assert_refused(
+        replica.run(late),
+        "was not published, because the cluster took too long to commit it",
+    );
     assert_refused(
         replica.run(advance_command(&replica, 2, advance(&replica, 1))),
         "master 2, which stored a copy, has left the cluster",
@@ -160,7 +163,10 @@ fn an_open_job_keeps_its_revision_usable_over_pushes_a_restart_and_a_removal() {
         replica.run(record_return(1, return_parts(jid, &outcome("done", true)))).unwrap();
         replica.run(Command::Tick).unwrap();
         assert!(replica.tables.usable_revisions(TREE).is_empty());
-        assert_refused(replica.run(late), "is too old to be used; run the command or make the plan again");
+        assert_refused(
+            replica.run(late),
+            "is too old to be used; run the command or make the plan again",
+        );
     }
 }
 
@@ -214,7 +220,10 @@ fn environments_and_their_sources_are_bounded() {
         propose(&mut replica, named(number)).unwrap();
     }
 
-    assert_refused(propose(&mut replica, named(240)), "only an admin is allowed to add the last 16");
+    assert_refused(
+        propose(&mut replica, named(240)),
+        "only an admin is allowed to add the last 16",
+    );
 
     let admin = Actor { name: "root".into(), role: Role::Admin, token: None };
     for number in 240..ENVIRONMENTS_MAX {

@@ -205,10 +205,7 @@ fn a_secret_that_was_drawn_before_a_removal_never_comes_into_force() {
         apply_master_list(&mut replica, 3, &[(1, "alpha")]).unwrap();
 
         assert_refused(replica.run(rotate(1)), "is not the key that was announced to the cluster");
-        assert_refused(
-            replica.run(drawn_before),
-            "is not signed by a current master",
-        );
+        assert_refused(replica.run(drawn_before), "is not signed by a current master");
         assert_eq!(
             replica.tables.secret_epochs().unwrap(),
             SecretEpochs { epoch: 0, desired_epoch: 2 }
@@ -364,7 +361,10 @@ fn a_master_list_that_lets_one_master_impersonate_another_is_refused() {
         |next| next.masters[0].endpoints.api = Address::new("elsewhere", 1),
         "cannot change its address or join again",
     );
-    check(|next| next.masters[0].state = MasterState::Joining, "cannot change its address or join again");
+    check(
+        |next| next.masters[0].state = MasterState::Joining,
+        "cannot change its address or join again",
+    );
     check(|next| next.succeeds.push(next.cluster), "names former masters or clusters");
     check(
         |next| next.retired.push(RetiredMaster { id: MasterId(9), public_key: public_key("x", 0) }),

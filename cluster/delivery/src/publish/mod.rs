@@ -87,8 +87,10 @@ pub fn start(
     cancel: CancellationToken,
 ) {
     let Some(admitted) = sessions.take_admitted() else {
-        tracing::error!("the job publisher was started twice, which is a bug; ignoring the second \
-                         start");
+        tracing::error!(
+            "the job publisher was started twice, which is a bug; ignoring the second \
+                         start"
+        );
         return;
     };
     let publishing = PublishTask::new(replica, io, publisher, sessions);
@@ -200,8 +202,11 @@ impl PublishTask {
             match received {
                 Ok(entry) => self.handle_entry(&entry),
                 Err(RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "the job publisher fell behind the Raft log; reloading the open \
-                                 jobs, no action is needed");
+                    tracing::warn!(
+                        missed,
+                        "the job publisher fell behind the Raft log; reloading the open \
+                                 jobs, no action is needed"
+                    );
                     self.reload_from_tables();
 
                     // A missed entry may have revoked a minion's key.
@@ -253,8 +258,10 @@ impl PublishTask {
                     }
                 }
                 Effect::SnapshotInstalled => {
-                    tracing::info!("a Raft snapshot replaced the cluster state; reloading the open \
-                                 jobs, no action is needed");
+                    tracing::info!(
+                        "a Raft snapshot replaced the cluster state; reloading the open \
+                                 jobs, no action is needed"
+                    );
                     self.reload_from_tables();
 
                     // The snapshot may include the revocation of a minion's key.
@@ -507,8 +514,10 @@ impl PublishTask {
                 let before = std::mem::replace(&mut self.ledger, ledger);
                 self.ledger.inherit_newcomers(before);
             }
-            Err(error) => tracing::error!(%error, "cannot read the open jobs from the cluster state, so minions may \
-                                 miss jobs; check this master's disk"),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the open jobs from the cluster state, so minions may \
+                                 miss jobs; check this master's disk")
+            }
         }
         self.sweep();
     }

@@ -166,11 +166,13 @@ pub(crate) async fn execute_call(
             super::states::startup(shared, caller, agent, startup).await
         }
         Call::Pillar(request) => {
-            let pillar = shared
-                .pillar
-                .as_ref()
-                .ok_or_else(|| CallError::Invalid("this master cannot serve pillar data because its pillar service \
-                                 is not running; this is a bug".into()))?;
+            let pillar = shared.pillar.as_ref().ok_or_else(|| {
+                CallError::Invalid(
+                    "this master cannot serve pillar data because its pillar service \
+                                 is not running; this is a bug"
+                        .into(),
+                )
+            })?;
             Ok((
                 CallResponse::Pillar(pillar.serve(caller.minion, caller.ordinal, request).await?),
                 shared.replica.revision(),
@@ -361,7 +363,10 @@ mod tests {
         else {
             panic!("the deeply nested grains were accepted")
         };
-        assert!(reason.contains("invalid grains: a value exceeds the limit of 64 levels"), "{reason}");
+        assert!(
+            reason.contains("invalid grains: a value exceeds the limit of 64 levels"),
+            "{reason}"
+        );
     }
 
     #[test]

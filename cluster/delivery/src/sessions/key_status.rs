@@ -27,15 +27,23 @@ pub fn status_in_records(records: &[KeyRecord], key: &PublicKey) -> Option<KeySt
 pub fn disconnect_reason(key_status: KeyStatus) -> Option<&'static str> {
     match key_status {
         KeyStatus::Pending | KeyStatus::Accepted { .. } => None,
-        KeyStatus::Rejected => Some("this minion's key is rejected; an admin can accept it with \
-                                 `saltern key accept` or delete it with `saltern key delete`"),
-        KeyStatus::Denied => Some("another key is already registered for this minion id; if the \
+        KeyStatus::Rejected => Some(
+            "this minion's key is rejected; an admin can accept it with \
+             `saltern key accept --include-decided`, or delete it with `saltern key delete`",
+        ),
+        KeyStatus::Denied => Some(
+            "another key is already registered for this minion id; if the \
                                  minion was reinstalled, delete the old key with `saltern key \
-                                 delete`"),
-        KeyStatus::Cloned => Some("two machines used this minion's key, so it is blocked; see \
-                                 runbook/suspicious-minion.md in the documentation"),
-        KeyStatus::Deleted => Some("this minion's key was deleted; the minion must enrol again and \
-                                 be accepted with `saltern key accept`"),
+                                 delete`",
+        ),
+        KeyStatus::Cloned => Some(
+            "two machines used this minion's key, so it is blocked; see \
+                                 runbook/suspicious-minion.md in the documentation",
+        ),
+        KeyStatus::Deleted => Some(
+            "this minion's key was deleted; the minion must enrol again and \
+                                 be accepted with `saltern key accept`",
+        ),
     }
 }
 

@@ -67,7 +67,9 @@ pub(super) async fn check_readers(
     let check = move |budget: &mut Budget| {
         for (readers, function) in restrictions {
             if let Err(error) = readers.stored_matcher(budget) {
-                return Err(CallError::Invalid(format!("invalid {ALLOW} of mine function {function}: {error}")));
+                return Err(CallError::Invalid(format!(
+                    "invalid {ALLOW} of mine function {function}: {error}"
+                )));
             }
         }
         Ok(())

@@ -59,7 +59,6 @@ pub use queue::QueueState;
 pub use roster::{Roster, SessionCounts};
 pub use slots::SlotCounts;
 
-use saltern_wire::time::human_millis;
 use crate::inbox::Inbox;
 use crate::presence::Presence;
 use crate::sessions::flow_control::FlowControl;
@@ -80,6 +79,7 @@ use saltern_wire::io::{Address, Io, Link, Listener, TransportError};
 use saltern_wire::limits::HANDSHAKE_TIMEOUT_MS;
 use saltern_wire::session::{Attach, KeyStatus, ToMaster, ToMinion};
 use saltern_wire::testing::planted::{self, Planted};
+use saltern_wire::time::human_millis;
 use saltern_wire::{MasterId, MinionId, Ordinal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -501,8 +501,10 @@ impl SessionsState {
         let counts = self.roster.counts();
         if attach.role.is_standby() {
             if !accepted {
-                return Err("a minion cannot open a standby (failover) connection until its key is \
-                            accepted");
+                return Err(
+                    "a minion cannot open a standby (failover) connection until its key is \
+                            accepted",
+                );
             }
             return standby::fits(counts, self.capacity).then_some(()).ok_or(NO_STANDBY);
         }
@@ -557,8 +559,11 @@ impl SessionsState {
         if quorum.fresh || planted::is(Planted::AuthenticateFromStaleFollower) {
             self.had_quorum_contact.store(true, Ordering::Relaxed);
         } else if !self.had_quorum_contact.load(Ordering::Relaxed) {
-            return Some("this master has not reached a majority of the masters since it started; \
-                         check `saltern cluster status`".into());
+            return Some(
+                "this master has not reached a majority of the masters since it started; \
+                         check `saltern cluster status`"
+                    .into(),
+            );
         }
 
         let limit_s = self.replica.tables().settings().auth_max_stale_seconds;
@@ -571,9 +576,12 @@ impl SessionsState {
             ));
         }
 
-        (self.roster.counts().attached >= SESSIONS_MAX)
-            .then(|| format!("this master has reached the limit of {SESSIONS_MAX} minion \
-                              connections; use another master"))
+        (self.roster.counts().attached >= SESSIONS_MAX).then(|| {
+            format!(
+                "this master has reached the limit of {SESSIONS_MAX} minion \
+                              connections; use another master"
+            )
+        })
     }
 }
 
@@ -698,8 +706,10 @@ enum OpenError {
     #[error(transparent)]
     Transport(#[from] TransportError),
     /// The minion's first message was not `Attach`.
-    #[error("protocol error: {peer} did not begin its connection with a minion's greeting; check \
-             that it runs saltern-minion")]
+    #[error(
+        "protocol error: {peer} did not begin its connection with a minion's greeting; check \
+             that it runs saltern-minion"
+    )]
     NotAttached {
         /// The minion's network address.
         peer: String,

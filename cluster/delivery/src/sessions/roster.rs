@@ -128,7 +128,8 @@ impl SendQueue {
             self.mark_not_reading();
             self.end(vec![ToMinion::Bye {
                 reason: "the minion is not reading its messages fast enough, so the master's send \
-                         queue is full".into(),
+                         queue is full"
+                    .into(),
                 retry_after_ms: 0,
             }]);
         }
@@ -292,7 +293,8 @@ impl Roster {
             if old.agent.is_unaware_of(&session.agent) {
                 messages.push(ToMinion::OtherAgent { number: session.agent.number });
             }
-            let reason = format!("minion {} opened a newer connection, which replaces this one", old.minion);
+            let reason =
+                format!("minion {} opened a newer connection, which replaces this one", old.minion);
             messages.push(ToMinion::Bye { reason, retry_after_ms });
             old.send_queue.end(messages);
         }

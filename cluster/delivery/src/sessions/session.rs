@@ -385,16 +385,21 @@ impl Reader<'_> {
     /// Then submits an unknown key, starts to admit an accepted minion, or ends the session if the
     /// key is rejected, denied or deleted.
     fn check_key_status(&mut self) {
-        let key_status =
-            match self.shared.key_status(&self.context.minion, &self.context.public_key) {
-                Ok(key_status) => key_status,
-                Err(error) => {
-                    tracing::error!(minion = %self.context.minion, %error, "cannot read a minion's key from the cluster state, so the minion \
+        let key_status = match self
+            .shared
+            .key_status(&self.context.minion, &self.context.public_key)
+        {
+            Ok(key_status) => key_status,
+            Err(error) => {
+                tracing::error!(minion = %self.context.minion, %error, "cannot read a minion's key from the cluster state, so the minion \
                                  is disconnected; check this master's disk");
-                    self.end("this master cannot read the cluster state; check its log", RETRY_AFTER_MS);
-                    return;
-                }
-            };
+                self.end(
+                    "this master cannot read the cluster state; check its log",
+                    RETRY_AFTER_MS,
+                );
+                return;
+            }
+        };
 
         let Some(key_status) = key_status else {
             // The tables do not have the key. Only a new primary session may submit it. In any
@@ -472,7 +477,10 @@ impl Reader<'_> {
         // Apply the rate limit for new keys to the minion's network, or else to its address.
         if !self.shared.limits().submit(network.as_deref().unwrap_or(source), now) {
             self.shared.rejections.count_and_report(Reason::UnacceptedRate, source);
-            self.end("too many new minion keys are being submitted at once; try again later", RETRY_AFTER_MS);
+            self.end(
+                "too many new minion keys are being submitted at once; try again later",
+                RETRY_AFTER_MS,
+            );
             return;
         }
 
@@ -504,9 +512,10 @@ impl Reader<'_> {
                 self.reported_status = self.reported_status.or(Some(KeyStatus::Deleted));
                 self.check_key_status();
             }
-            FinishedWork::Submitted(Err(error)) => {
-                self.end(&format!("cannot submit the minion's key to the cluster: {error}"), RETRY_AFTER_MS)
-            }
+            FinishedWork::Submitted(Err(error)) => self.end(
+                &format!("cannot submit the minion's key to the cluster: {error}"),
+                RETRY_AFTER_MS,
+            ),
             FinishedWork::Admitted(Ok(())) => {
                 self.check_for_clones();
 
@@ -608,8 +617,11 @@ impl Reader<'_> {
                 };
                 self.work.push(work.map(|()| FinishedWork::Called).boxed());
             }
-            ToMaster::Attach(_) => self.end("protocol error: the minion sent its greeting twice on one \
-                                 connection; this is a bug", RETRY_AFTER_MS),
+            ToMaster::Attach(_) => self.end(
+                "protocol error: the minion sent its greeting twice on one \
+                                 connection; this is a bug",
+                RETRY_AFTER_MS,
+            ),
         }
     }
 
@@ -870,7 +882,8 @@ fn end_for_key_status(shared: &SessionsState, context: &SessionContext, key_stat
 /// Returns the final messages for a session that ends because of `key_status`: the status and a
 /// `Bye`.
 pub(crate) fn closing_messages(key_status: KeyStatus) -> Vec<ToMinion> {
-    let reason = disconnect_reason(key_status).unwrap_or("the master closed the connection").to_owned();
+    let reason =
+        disconnect_reason(key_status).unwrap_or("the master closed the connection").to_owned();
     vec![ToMinion::KeyStatus(key_status), ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]
 }
 

@@ -3,7 +3,6 @@
 //! **Invariant.** A subset is determined by the request id, which the client chose at random. A
 //! retry of the request at another master therefore selects the same minions.
 
-use saltern_wire::time::human_millis;
 use roaring::RoaringBitmap;
 use saltern_wire::RequestId;
 use saltern_wire::api::{ApiError, ApiErrorCode, SubmitJobRequest};
@@ -11,6 +10,7 @@ use saltern_wire::batch::{
     BATCH_DURATION_MS_MAX, Batch, BatchPolicy, OFFER_CUTOFF_MS, WAIT_MS_MAX,
 };
 use saltern_wire::cast;
+use saltern_wire::time::human_millis;
 
 /// Validates the batch and subset options of `submit`.
 ///
@@ -23,13 +23,15 @@ pub(super) fn check(submit: &SubmitJobRequest) -> Result<(), ApiError> {
     }
 
     match submit.batch {
-        Some(batch) if !batch.size.is_valid() => {
-            refuse(format!("invalid batch size {}; specify at least 1 minion, or a percentage \
-                            above 0% and up to 100%", batch.size))
-        }
+        Some(batch) if !batch.size.is_valid() => refuse(format!(
+            "invalid batch size {}; specify at least 1 minion, or a percentage \
+                            above 0% and up to 100%",
+            batch.size
+        )),
         Some(batch) if batch.wait_ms > WAIT_MS_MAX => refuse(format!(
             "the batch wait of {} exceeds the limit of {}; specify a shorter --batch-wait",
-            human_millis(batch.wait_ms), human_millis(WAIT_MS_MAX)
+            human_millis(batch.wait_ms),
+            human_millis(WAIT_MS_MAX)
         )),
         Some(_) | None => Ok(()),
     }

@@ -15,7 +15,6 @@ mod kill;
 mod plan;
 mod resolve;
 
-use saltern_wire::time::human_millis;
 use crate::target::explain_unmatched;
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
@@ -35,6 +34,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
+use saltern_wire::time::human_millis;
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
 use saltern_wire::{ClusterId, JobId, LogIndex, LogicalTime, MasterId, MinionId, RequestId};
@@ -288,8 +288,7 @@ impl Jobs {
         };
 
         if master_list.master(self.replica.id()).is_none() {
-            let message =
-                "this master was removed from the cluster, so nothing was written; use another \
+            let message = "this master was removed from the cluster, so nothing was written; use another \
                  master";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
@@ -345,8 +344,10 @@ impl Jobs {
             }
         }
 
-        let message = format!("cannot find a free job id after {JID_ATTEMPTS} attempts; submit \
-                               the job again");
+        let message = format!(
+            "cannot find a free job id after {JID_ATTEMPTS} attempts; submit \
+                               the job again"
+        );
         Err(ApiError::new(ApiErrorCode::Busy, message))
     }
 
@@ -511,17 +512,22 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     if !submit.raw_arguments.is_empty() && submit.arguments.len() + submit.keywords.len() > 0 {
         return refuse(
             "the job has both unparsed command-line arguments and parsed arguments or keywords; \
-             send only one of the two forms".into(),
+             send only one of the two forms"
+                .into(),
         );
     }
 
     batch::check(submit)?;
     match submit.ttl_ms {
-        Some(0) => refuse("invalid time to live of 0 ms: the job would expire immediately; \
-                           specify at least 1 ms".into()),
+        Some(0) => refuse(
+            "invalid time to live of 0 ms: the job would expire immediately; \
+                           specify at least 1 ms"
+                .into(),
+        ),
         Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
             "the job's time to live of {} exceeds the limit of 7 days; specify a shorter --ttl or \
-             --queue", human_millis(ttl_ms)
+             --queue",
+            human_millis(ttl_ms)
         )),
         Some(_) | None => Ok(()),
     }
@@ -564,19 +570,22 @@ pub fn propose_error_to_api(error: ProposeError) -> ApiError {
         ProposeError::NoDiskSpace(shortage) => {
             return ApiError::new(ApiErrorCode::Busy, format!("{shortage}; nothing was written"));
         }
-        ProposeError::NoQuorum => {
-            (ApiErrorCode::NoQuorum, "no quorum: a majority of the masters is unreachable, so nothing \
-                                 was written; check `saltern cluster status` and try again")
-        }
-        ProposeError::Unknown | ProposeError::Stopped => {
-            (ApiErrorCode::Unknown, "the outcome is unknown: the write may or may not have been \
+        ProposeError::NoQuorum => (
+            ApiErrorCode::NoQuorum,
+            "no quorum: a majority of the masters is unreachable, so nothing \
+                                 was written; check `saltern cluster status` and try again",
+        ),
+        ProposeError::Unknown | ProposeError::Stopped => (
+            ApiErrorCode::Unknown,
+            "the outcome is unknown: the write may or may not have been \
                                  committed; repeat the request with the same request id, which \
-                                 never writes twice")
-        }
-        ProposeError::Busy => {
-            (ApiErrorCode::Busy, "this master has too many writes queued, so nothing was written; \
-                                 try again")
-        }
+                                 never writes twice",
+        ),
+        ProposeError::Busy => (
+            ApiErrorCode::Busy,
+            "this master has too many writes queued, so nothing was written; \
+                                 try again",
+        ),
     };
     ApiError::new(code, message)
 }
@@ -655,6 +664,8 @@ mod tests {
             "root",
         );
         let failure = both.expect_err("raw and parsed arguments exclude each other");
-        assert!(failure.message.contains("both unparsed command-line arguments and parsed arguments"));
+        assert!(
+            failure.message.contains("both unparsed command-line arguments and parsed arguments")
+        );
     }
 }

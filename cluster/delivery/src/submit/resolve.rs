@@ -85,8 +85,13 @@ impl Jobs {
         // at a time.
         let permit = self.pillar_targets.acquire(request.caller.clone()).await;
         let _permit = permit.map_err(|full| {
-            ApiError::new(ApiErrorCode::Busy, format!("cannot match a target by pillar: {full}; run fewer such commands \
-                                 at once"))
+            ApiError::new(
+                ApiErrorCode::Busy,
+                format!(
+                    "cannot match a target by pillar: {full}; run fewer such commands \
+                                 at once"
+                ),
+            )
         })?;
 
         let queued = Arc::clone(&request);

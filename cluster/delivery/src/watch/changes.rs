@@ -106,7 +106,11 @@ pub fn changes(
             late => {
                 let mut absent = missing(tables, presence, minion, progress, jid, stored.opened);
                 if late.is_some() {
-                    absent = MissingMinion::new(absent.minion, absent.state, "returned too late to be included");
+                    absent = MissingMinion::new(
+                        absent.minion,
+                        absent.state,
+                        "returned too late to be included",
+                    );
                 }
                 grouping.changes.missing.push(absent);
             }

@@ -8,7 +8,6 @@
 //! change. The time of acceptance is therefore lost once the return arrives. The history then shows
 //! how long the function ran instead.
 
-use saltern_wire::time::human_millis;
 use crate::presence::MinionPresence;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
@@ -16,6 +15,7 @@ use saltern_wire::batch::OFFER_CUTOFF_MS;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
+use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogIndex, LogicalTime, MinionId};
 
 /// The facts about one minion's part in a job, from which its history is built.
@@ -194,8 +194,10 @@ fn presence_step(facts: &HistoryFacts) -> HistoryStep {
         (Presentness::Unknown, _) => step(
             None,
             HistoryStepKind::Presence,
-            format!("{minion} was connected to {at}, which is not responding, so it is unknown \
-                     whether the minion is online"),
+            format!(
+                "{minion} was connected to {at}, which is not responding, so it is unknown \
+                     whether the minion is online"
+            ),
         ),
         (Presentness::Disconnected, Some(since)) => step(
             Some(since),
@@ -224,12 +226,17 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         Progress::Held => vec![presence_step(facts)],
         // The job is on offer, but the minion has not accepted it yet.
         Progress::Waiting => {
-            let ttl_start = if facts.batched { "the minion got its slot in the batch" } else { "the job was submitted" };
+            let ttl_start = if facts.batched {
+                "the minion got its slot in the batch"
+            } else {
+                "the job was submitted"
+            };
             let text = match facts.whereabouts.presence {
                 Presentness::Connected => format!(
                     "the minion has not accepted the job yet; its master resends the job every {} \
                      until {} after {ttl_start}",
-                    human_millis(facts.offer_again_ms), human_millis(facts.ttl_ms)
+                    human_millis(facts.offer_again_ms),
+                    human_millis(facts.ttl_ms)
                 ),
                 Presentness::Disconnected | Presentness::Unknown => format!(
                     "the job is not delivered yet; the minion receives it if it connects to any \
@@ -243,8 +250,10 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             step(
                 Some(since),
                 HistoryStepKind::Accepted,
-                format!("{minion} accepted the job and saved it to disk, and is running it or \
-                         about to start"),
+                format!(
+                    "{minion} accepted the job and saved it to disk, and is running it or \
+                         about to start"
+                ),
             ),
             presence_step(facts),
             step(
@@ -300,7 +309,11 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
             )]
         }
         Progress::Superseded => {
-            vec![step(Some(since), HistoryStepKind::Ended, "a newer deployment superseded this one")]
+            vec![step(
+                Some(since),
+                HistoryStepKind::Ended,
+                "a newer deployment superseded this one",
+            )]
         }
 
         // The batch was started with `failhard`.
@@ -365,13 +378,16 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
     let again = format!("run the job again with `saltern run -L {minion} {function}`");
     match (facts.progress.0, facts.whereabouts.presence) {
         (Progress::Returned, _) | (Progress::Failed, _) => None,
-        (Progress::Interrupted, _) => Some(format!("check {minion} for partial changes, then {again}")),
+        (Progress::Interrupted, _) => {
+            Some(format!("check {minion} for partial changes, then {again}"))
+        }
         // Outside a batch, a job is only held back while the minion has yet to finish an older
         // deployment.
-        (Progress::Held, _) if !facts.batched => {
-            Some("the minion must finish an older deployment first; find it with `saltern job \
-                  active`".into())
-        }
+        (Progress::Held, _) if !facts.batched => Some(
+            "the minion must finish an older deployment first; find it with `saltern job \
+                  active`"
+                .into(),
+        ),
 
         // The minion is waiting for a free slot in the batch.
         (Progress::Held, _) => Some(format!(
@@ -402,8 +418,12 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
             "show the job's process with `saltern run -L {minion} saltutil.find_job {jid}`, or \
              stop it with `saltern job kill {jid}`"
         )),
-        (Progress::Expired, _) => Some(format!("{again}; add `--queue 7d` to wait longer for offline minions")),
-        (Progress::Unreachable, _) => Some(format!("check the minion's key with `saltern key show {minion}`")),
+        (Progress::Expired, _) => {
+            Some(format!("{again}; add `--queue 7d` to wait longer for offline minions"))
+        }
+        (Progress::Unreachable, _) => {
+            Some(format!("check the minion's key with `saltern key show {minion}`"))
+        }
         (Progress::Superseded, _) => None,
         (Progress::Cancelled | Progress::Skipped | Progress::Killed, _) => Some(again),
     }
@@ -595,8 +615,14 @@ mod tests {
         facts.recorded_return = Some((record, "m3".into()));
         let steps = step_texts(&facts);
         assert_eq!(kinds(&facts), ["opened", "slot", "accepted", "committed", "conflict"]);
-        assert_eq!(steps[2].1, "web-b accepted the job, which finished after 120 ms with return code 0");
-        assert_eq!(steps[3].1, "the return arrived through m3, and a majority of the masters stored it");
+        assert_eq!(
+            steps[2].1,
+            "web-b accepted the job, which finished after 120 ms with return code 0"
+        );
+        assert_eq!(
+            steps[3].1,
+            "the return arrived through m3, and a majority of the masters stored it"
+        );
         assert_eq!(history(&facts).steps[3].at, Some(at(5)));
 
         facts.progress.0 = Progress::Interrupted;

@@ -226,7 +226,8 @@ pub fn reason(progress: Progress, whereabouts: &MinionPresence) -> String {
         Progress::Skipped => "skipped: failhard".into(),
         Progress::Killed => "killed before the minion accepted the job".into(),
         Progress::Cancelled => "cancelled: the cluster was restored or recovered while the job \
-                                was open".into(),
+                                was open"
+            .into(),
         Progress::Returned | Progress::Failed | Progress::Interrupted => "returned".into(),
     }
 }

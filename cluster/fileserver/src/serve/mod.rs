@@ -219,9 +219,11 @@ impl FileServer {
     async fn receive(&self, minion: MinionId, push: FileUploadPart) -> Result<u64, String> {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
-            return Err("file uploads from minions are disabled; enable them with `saltern config \
+            return Err(
+                "file uploads from minions are disabled; enable them with `saltern config \
                         set file_recv_bytes_max BYTES`"
-                .into());
+                    .into(),
+            );
         }
 
         let dir = Arc::clone(&self.received).lock_owned().await;

@@ -146,8 +146,10 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::R
     }
 
     if hasher.finish() != Ok(id) {
-        return Err(io::Error::other("the file changed while it was being uploaded; make a copy and \
-                                 upload that"));
+        return Err(io::Error::other(
+            "the file changed while it was being uploaded; make a copy and \
+                                 upload that",
+        ));
     }
 
     file.get_ref().sync_all()?;
@@ -215,7 +217,10 @@ mod tests {
         // An upload that would use the headroom is rejected.
         let error =
             send("a", 0, UploadLimits { free_bytes: HEADROOM_BYTES + 899, ..ample }).unwrap_err();
-        assert!(error.to_string().contains("would leave the master with less than 1 GiB"), "{error}");
+        assert!(
+            error.to_string().contains("would leave the master with less than 1 GiB"),
+            "{error}"
+        );
 
         // While the upload of "a" is in progress, it keeps its parts and "b" does not fit.
         assert_eq!(send("a", 0, ample).unwrap(), 200);
@@ -260,7 +265,10 @@ mod tests {
 
         let error = send_part(directory.path(), 2, "XY").unwrap_err();
 
-        assert!(error.to_string().contains("the file changed while it was being uploaded"), "{error}");
+        assert!(
+            error.to_string().contains("the file changed while it was being uploaded"),
+            "{error}"
+        );
         assert!(!directory.path().join("web/files/motd").exists());
     }
 }

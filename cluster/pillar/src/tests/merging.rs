@@ -69,5 +69,8 @@ async fn a_source_that_fails_fails_the_pillar_and_its_output_is_only_for_admins(
 
     let for_minion = error.public_message(&MinionId::new("web-1").unwrap());
     assert!(error.cause().contains("wrong-token"), "{error:?}");
-    assert_eq!(for_minion, "ext_pillar 1 (cmd_json): run `saltern pillar show web-1` to see the error");
+    assert_eq!(
+        for_minion,
+        "ext_pillar 1 (cmd_json): run `saltern pillar show web-1` to see the error"
+    );
 }

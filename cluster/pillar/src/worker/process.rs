@@ -178,7 +178,8 @@ impl WorkerProcess {
                 self.memory_mib
             )
         } else if signal == Some(Signal::KILL.as_raw()) {
-            "the pillar renderer was killed; check whether the master's machine is out of memory".into()
+            "the pillar renderer was killed; check whether the master's machine is out of memory"
+                .into()
         } else {
             "the pillar renderer crashed; check the template for huge numbers, and for very \
              deeply nested data or expressions"

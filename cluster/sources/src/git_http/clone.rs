@@ -72,7 +72,9 @@ pub async fn upload_pack(
         let decompressed = flate2::read::GzDecoder::new(&compressed[..])
             .take(REQUEST_BYTES_MAX)
             .read_to_end(&mut request);
-        decompressed.map_err(|error| invalid(format!("cannot decompress git's gzip-encoded request: {error}")))?;
+        decompressed.map_err(|error| {
+            invalid(format!("cannot decompress git's gzip-encoded request: {error}"))
+        })?;
     }
     Ok(Box::new(spawn_upload_pack(sources, tree, permit, &[], &request).await?))
 }

@@ -35,9 +35,12 @@ pub async fn receive_pack(
 ) -> Result<Vec<u8>, ApiError> {
     require_any_push_permission(sources, pusher, tree).await?;
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
-    let (commands, rest) =
-        PushCommands::parse(&head).ok_or_else(|| invalid("invalid git push: the request is malformed, or exceeds the limit \
-                                 of 256 refs"))?;
+    let (commands, rest) = PushCommands::parse(&head).ok_or_else(|| {
+        invalid(
+            "invalid git push: the request is malformed, or exceeds the limit \
+                                 of 256 refs",
+        )
+    })?;
     if commands.updates.is_empty() {
         // Git sends an empty request to test its credentials before it sends a large pack.
         return Ok(Vec::new());
@@ -59,7 +62,8 @@ fn outcome_message(outcome: Result<PushResult, ApiError>) -> Result<String, Stri
             .collect()),
         Err(failure) if failure.code == ApiErrorCode::Unknown => {
             Err("the outcome is unknown: the push may or may not have been committed; push again, \
-                 to any master".into())
+                 to any master"
+                .into())
         }
         Err(failure) => Err(failure.message),
     }
@@ -282,9 +286,12 @@ fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
         !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD"
     };
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
-    let branch = branch
-        .ok_or_else(|| invalid(format!("cannot push {reference}: masters accept only branches with valid \
-                                 names, not tags or other refs")))?;
+    let branch = branch.ok_or_else(|| {
+        invalid(format!(
+            "cannot push {reference}: masters accept only branches with valid \
+                                 names, not tags or other refs"
+        ))
+    })?;
     Ok((
         branch,
         Environment::new(if BASE_BRANCHES.contains(&branch) { "base" } else { branch })

@@ -223,10 +223,12 @@ impl Mirror {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
 
         // Read both pipes at once, so that git never blocks on a full pipe.
-        let mut git = ProcessGroup(
-            command.spawn().map_err(|error| invalid(format!("cannot start git: {error}; check that git is installed on the \
-                                 master")))?,
-        );
+        let mut git = ProcessGroup(command.spawn().map_err(|error| {
+            invalid(format!(
+                "cannot start git: {error}; check that git is installed on the \
+                                 master"
+            ))
+        })?);
         let finished = async {
             let (output, errors) =
                 tokio::join!(read_pipe(git.0.stdout.take()), read_pipe(git.0.stderr.take()));

@@ -50,7 +50,10 @@ async fn a_large_sls_file_is_accepted_with_a_warning_that_it_was_not_checked() {
 
     let pushed = fixture.publish(SourceKind::Push, &[("large.sls", &large)]).await.unwrap();
 
-    assert_eq!(pushed.warnings, ["large.sls was not checked for syntax errors, because it is larger than 128 KiB"]);
+    assert_eq!(
+        pushed.warnings,
+        ["large.sls was not checked for syntax errors, because it is larger than 128 KiB"]
+    );
 }
 
 #[tokio::test(start_paused = true)]

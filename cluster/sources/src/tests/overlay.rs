@@ -23,7 +23,10 @@ async fn a_push_wins_over_a_watched_directory_which_is_warned_of_its_hidden_file
     assert_eq!(fixture.read("motd").unwrap(), "pushed");
     assert_eq!(fixture.read("issue").unwrap(), "watched");
     assert_eq!(pushed.warnings.len(), 1);
-    assert!(pushed.warnings[0].starts_with("motd is not served, because a source with higher priority"), "{pushed:?}");
+    assert!(
+        pushed.warnings[0].starts_with("motd is not served, because a source with higher priority"),
+        "{pushed:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

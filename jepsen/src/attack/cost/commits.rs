@@ -42,7 +42,7 @@ const RETRY_PHRASES: [&str; 7] = [
     "ask another",
     "try another",
     "use another",
-    "voters that it needs",
+    "required voters",
     "push again",
 ];
 
@@ -113,8 +113,8 @@ impl CommitSources {
         let expect_refusal = |entrance, description: &str, answer: &str, expected_text: &str| {
             record_attempt(attack, entrance, description, Verdict::Refused, answer, expected_text)
         };
-        let too_large_message = "directories and links of the tree have more than";
-        let too_long_message = "paths of the tree have more than";
+        let too_large_message = "directory listings and links exceed the limit";
+        let too_long_message = "length of the tree's paths exceeds the limit";
 
         // Send symlinks into huge directories, by push and through the remote.
         let linked = TreeObjects::linked_directories(16)?;
@@ -144,7 +144,7 @@ impl CommitSources {
             GIT_PUSH,
             "a pack that expands to gigabytes",
             &author.push(&bomb, None).await?,
-            "expands to more than",
+            "MiB when decompressed",
         );
 
         // Send a tree whose paths are too long in total, by push, by upload and as a watched
@@ -179,7 +179,7 @@ impl CommitSources {
             UPLOAD,
             "millions of modes, uploaded",
             &author.upload(&modes, None).await?,
-            "list of modes is longer",
+            "list of file modes is longer",
         );
 
         Ok(())

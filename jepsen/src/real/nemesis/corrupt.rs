@@ -236,7 +236,9 @@ impl DataCheck {
             line.split_once(' ').map(|(_, rest)| rest.trim_start().to_owned()).unwrap_or_default()
         };
         let is_read_at_start = |line: &str| {
-            ["the log ", "the durable mark "].iter().any(|item| subject(line).starts_with(item))
+            ["the Raft log ", "the Raft log's sync record "]
+                .iter()
+                .any(|item| subject(line).starts_with(item))
         };
         let complaint = complaints().next().unwrap_or(output).to_owned();
         Self {
@@ -383,11 +385,11 @@ mod tests {
         };
 
         for (state, subject, detectable) in [
-            ("corrupt", "the log", true),
-            ("unreadable", "the durable mark", true),
-            ("corrupt", "the log, state and snapshots together", false),
-            ("corrupt", "the state", false),
-            ("corrupt", "the snapshot 12-7", false),
+            ("corrupt", "the Raft log", true),
+            ("unreadable", "the Raft log's sync record", true),
+            ("corrupt", "Raft log, cluster state and snapshots together", false),
+            ("corrupt", "the cluster state", false),
+            ("corrupt", "Raft snapshot 12-7", false),
         ] {
             let checked = DataCheck::parse(true, &check_output(state, subject));
             assert_eq!(
@@ -397,7 +399,7 @@ mod tests {
         }
 
         assert!(
-            !DataCheck::parse(false, &check_output("sound", "the log")).detectable_at_start,
+            !DataCheck::parse(false, &check_output("sound", "the Raft log")).detectable_at_start,
             "nothing was found"
         );
     }

@@ -149,9 +149,9 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     // Oversized data and a crash of the renderer are reported as errors. The first file repeats a
     // string of 1 MB through YAML aliases. The second asks Jinja for an impossibly long string.
     lab.push("pillar", &[("plain.sls", "a: &a {{ 'x' * 1000000 }}\nb: [{{ '*a, ' * 17 }}]")])?;
-    lab.check_output("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
+    lab.check_output("! salt minion-1 pillar.ls", 0, &["; serve large data as salt:// files"])?;
     lab.push("pillar", &[("plain.sls", "a: {{ 'x'.ljust(2 ** 63 + 1) }}")])?;
-    lab.check_output("! salt minion-1 pillar.ls", 0, &["the renderer has crashed"])?;
+    lab.check_output("! salt minion-1 pillar.ls", 0, &["the pillar renderer crashed"])?;
     lab.push("pillar", &[("plain.sls", "")])?;
 
     // Break the sources from last to first, so that the one just broken is always the first to
@@ -169,14 +169,14 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     fails(
         r#"echo '{"team": "../secret"}' > inventory.json"#,
         "ext_pillar 5",
-        "one part of a path",
+        "cannot fill in the placeholder",
     )?;
     fails("echo no-such-token | saltern secret set vault/token", "ext_pillar 4", "status 403")?;
     server.kill();
-    fails("true", "ext_pillar 4", "curl ended with")?;
+    fails("true", "ext_pillar 4", "curl failed on the master")?;
     fails("rm www/Linux/minion-1", "ext_pillar 3", "status 404")?;
-    fails("echo [] > inventory.json", "ext_pillar 2", "not a map")?;
-    fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "it writes more than")?;
+    fails("echo [] > inventory.json", "ext_pillar 2", "must be a map")?;
+    fails("ln -sf /dev/zero inventory.json", "ext_pillar 2", "its output exceeds the limit")?;
 
     // A source that never finishes, because no process writes to the FIFO.
     lab.check_output(
@@ -190,12 +190,12 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     fails(
         "sed -i s/^encrypted:/forged:/ pillar/sops.sls; saltern files push --pillar pillar",
         "sops.sls:1",
-        "sops ended with",
+        "sops failed on the master",
     )?;
     fails(
         "sed -i 6d pillar/gpg.sls; saltern files push --pillar pillar",
         "gpg.sls:",
-        "gpg ended with",
+        "gpg failed on the master",
     )?;
     lab.run("gpgconf --homedir $LAB/keys --kill gpg-agent").map(drop)
 }
@@ -270,7 +270,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
 
     // Retry, because on a busy machine even the syntax check of the push may time out.
     lab.retry("saltern files push --pillar $LAB/pillar")?;
-    lab.check_output("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"])
+    lab.check_output("! salt minion-1 pillar.ls", 0, &["pillar rendering timed out after 2 s"])
         .map(drop)
 }
 

@@ -91,7 +91,7 @@ async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     expect_output(
         &apply,
         1,
-        &["of files/base is no longer usable: start again from the current one"],
+        &["of files/base is too old to be used; run the command or make the plan again"],
     )
     .map(drop)
 }
@@ -109,10 +109,14 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         (
             "x".repeat(5000),
             "minion-1/log",
-            "sls_list and top_file may have 4096 bytes: use the top file",
+            "exceeds the limit of 4096 bytes; list the states in the top file instead",
         ),
         ("slow".into(), "log", "began"),
-        ("slow".into(), "minion-1/log", "those of an earlier start still run, or have just run"),
+        (
+            "slow".into(),
+            "minion-1/log",
+            "from an earlier start of this minion are still running or have just run",
+        ),
     ] {
         let minion = &mut test_cluster.cluster.fleet.minions[0];
         minion.process.take().expect("it runs").kill();

@@ -101,7 +101,10 @@ async fn a_pack_transfer_resumes_where_its_link_broke() -> anyhow::Result<()> {
     // Wait until the fetch fails, then let it resume. Almost no byte may be sent twice.
     eventually(async || {
         let log = fs::read_to_string(test_cluster.cluster.fleet.masters[1].dir.join("log"))?;
-        ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
+        ensure!(
+            log.contains("cannot download revisions from master-1: that master is not responding"),
+            "{log}"
+        );
         Ok(())
     })
     .await?;
@@ -142,7 +145,13 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
     test_cluster.kill_master(0)?;
     corrupt_packs(pack_files(&test_cluster, 0)?)?;
     test_cluster.start_master(0)?;
-    wait_for_cli_output(&test_cluster, 0, "doctor", "move it away and push again").await?;
+    wait_for_cli_output(
+        &test_cluster,
+        0,
+        "doctor",
+        "move the directory away and push the files again",
+    )
+    .await?;
 
     let archive = test_cluster.dir.path().join("archive");
     wait_for_cli_output(
@@ -170,7 +179,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
 
     // Now lose the repositories altogether.
     fs::remove_dir_all(repositories_dir(&test_cluster, 0))?;
-    wait_for_cli_output(&test_cluster, 0, "doctor", "no master that answers has").await?;
+    wait_for_cli_output(&test_cluster, 0, "doctor", "no reachable master has").await?;
 
     // Keys and jobs are still backed up.
     let partial = save_backup(&test_cluster, &[0], &archive)
@@ -186,7 +195,7 @@ async fn a_corrupt_only_copy_is_kept_and_a_push_repairs_its_loss() -> anyhow::Re
     test_cluster.kill_master(0)?;
     fs::remove_dir_all(test_cluster.cluster.fleet.masters[0].data())?;
     let restored = restore_backup(&test_cluster, 0, &archive)?;
-    ensure!(restored.contains("and all earlier ones: push again"), "{restored}");
+    ensure!(restored.contains("and all earlier ones; push the files again"), "{restored}");
     Ok(())
 }
 
@@ -256,7 +265,7 @@ END"#,
 
     eventually(async || {
         let refusal = describe_output(&try_push(&test_cluster, 0, "doomed")?);
-        ensure!(refusal.contains("master-2: fetching from master-1 failed"), "{refusal}");
+        ensure!(refusal.contains("master-2: cannot download revisions from master-1"), "{refusal}");
         Ok(())
     })
     .await

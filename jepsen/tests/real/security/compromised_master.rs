@@ -592,7 +592,7 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
     shell.check_output(
         &format!("{saltern} audit --action ca.wrong-part -o json"),
         0,
-        &["dealt by master 1"],
+        &["distributed by master 1"],
     )?;
 
     // The leader keeps dealing new shares while a reachable voter has none, so the shares on the

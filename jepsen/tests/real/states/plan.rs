@@ -353,17 +353,17 @@ impl PlanScenario {
             (
                 "apply 20261123000630290107",
                 1,
-                "plans are kept for keep_jobs_seconds; make a new one with `saltern plan`",
+                "(plans are deleted after keep_jobs_seconds); make a new one with `saltern plan`",
             ),
             (
                 &format!("run '*' state.apply_plan {plan} surprise"),
                 64,
-                "takes the id of a plan and nothing else",
+                "accepts only a plan id as its argument",
             ),
             (
                 "run '*' -b 1 state.deploy",
                 64,
-                "a deployment takes no batch, whose places absent minions would keep",
+                "a deployment cannot run in batches, because offline minions would block the slots",
             ),
             ("plan '*' absent", 1, "no state ran: minion-1, minion-2"),
             (
@@ -371,11 +371,7 @@ impl PlanScenario {
                 66,
                 "contains no grain values; write one value per line",
             ),
-            (
-                "enrolment revoke 0000000000000000",
-                1,
-                "`saltern enrolment list` shows those there are",
-            ),
+            ("enrolment revoke 0000000000000000", 1, "not found; see `saltern enrolment list`"),
         ] {
             self.check_output(&format!("saltern {line}"), code, &[message])?;
         }

@@ -59,7 +59,7 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
     saltern(&["--server=https://m1", "--ca-file", "/nonexistent/ca.pem", "key", "list"])
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("give a PEM file with the cluster's CA certificate");
+        .assert_stderr_contains("specify a PEM file with the cluster's CA certificate");
 
     // Too many servers.
     let many = vec!["/a"; 65].join(",");
@@ -126,7 +126,7 @@ async fn verbose_run_reports_a_broken_event_stream() {
     );
     saltern(&[&master.server_option(), "run", "-v", "-t", "2", "*", "test.ping"])
         .await
-        .assert_stderr_contains("the stream broke off: ")
+        .assert_stderr_contains("the event stream from the master was interrupted: ")
         .assert_stderr_contains("; trying the next master");
 }
 

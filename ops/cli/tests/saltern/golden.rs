@@ -203,7 +203,7 @@ fn job_lookup_reply(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
     let missing = match (command.starts_with("salt -b"), earlier_lookups) {
         (true, 0) => {
             vec![
-                json!({"minion": "web-a", "state": "held", "reason": "its turn has not come"}),
+                json!({"minion": "web-a", "state": "held", "reason": "waiting for a slot"}),
                 waiting("web-b"),
             ]
         }

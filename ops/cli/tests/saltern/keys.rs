@@ -195,7 +195,7 @@ async fn api_errors_map_to_exit_codes_and_stale_responses_warn() {
     saltern(&[&not_a_master.server_option(), "key", "list"])
         .await
         .assert_code_and_stdout(70, "")
-        .assert_stderr_contains("does not answer as a saltern-master does");
+        .assert_stderr_contains("check that the address is that of a Saltern master's API");
 
     // A stale response is still printed, with a warning.
     let stale = FakeMaster::start(dir.path(), "stale", |_| {

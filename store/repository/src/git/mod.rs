@@ -189,11 +189,12 @@ impl GitRepository {
         run(git, feed_text(&revisions), &mut printed, RepositoryError::Corrupt)?;
 
         let printed = String::from_utf8_lossy(&printed);
-        printed
-            .trim()
-            .parse()
-            .map_err(|_| RepositoryError::Io(format!("cannot measure the size of git objects: git printed {printed:?} \
-                                 instead of a number")))
+        printed.trim().parse().map_err(|_| {
+            RepositoryError::Io(format!(
+                "cannot measure the size of git objects: git printed {printed:?} \
+                                 instead of a number"
+            ))
+        })
     }
 
     fn git(&self, arguments: &[&str]) -> Git {

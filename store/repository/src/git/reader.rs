@@ -98,6 +98,8 @@ impl Reader {
     /// exit.
     fn exit_error(&mut self) -> RepositoryError {
         let failure = self.process.finish(RepositoryError::Corrupt).err();
-        failure.unwrap_or_else(|| RepositoryError::Io("git cat-file exited unexpectedly on this master; try again".into()))
+        failure.unwrap_or_else(|| {
+            RepositoryError::Io("git cat-file exited unexpectedly on this master; try again".into())
+        })
     }
 }

@@ -18,7 +18,10 @@ fn a_file_that_changed_after_its_scan_is_refused_until_the_next_scan() {
 
     fs::write(root.path().join("motd"), "three").expect("written");
     assert_refused(dir.hash(&scan, None), "motd changed while it was being read");
-    assert_refused(dir.store(&old, &old.ids(), &*repository), "motd changed while it was being read");
+    assert_refused(
+        dir.store(&old, &old.ids(), &*repository),
+        "motd changed while it was being read",
+    );
 
     let new = dir.hash(&dir.scan().expect("scanned"), Some(&old)).expect("hashed");
     assert_eq!(

@@ -54,8 +54,14 @@ fn deltas_count_as_expanded() {
 
 #[test]
 fn a_pack_that_would_cost_git_too_much_is_refused() {
-    assert_refused(measure(&pack(&[delta(1, 129 << 20)])), "exceeds the limit of 128 MiB; run `git config");
-    assert_refused(measure(&pack(&[delta(129 << 20, 1)])), "exceeds the limit of 128 MiB; run `git config");
+    assert_refused(
+        measure(&pack(&[delta(1, 129 << 20)])),
+        "exceeds the limit of 128 MiB; run `git config",
+    );
+    assert_refused(
+        measure(&pack(&[delta(129 << 20, 1)])),
+        "exceeds the limit of 128 MiB; run `git config",
+    );
     assert_refused(measure(&pack(&vec![delta(1, 100 << 20); 11])), "1024 MiB when decompressed");
     assert_refused(measure(&pack(&[entry(BLOB, 21 << 30, b"")])), "20480 MiB when decompressed");
     assert_refused(measure(&pack(&[entry(TREE, 33 << 20, b"")])), "; split the directory");

@@ -181,8 +181,14 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
     assert_refused(check(nested(&hundred, 6)), "more than 100000 files");
     assert_refused(check(nested(&hundred, 2)), "more than 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
-    assert_refused(check(nested(&long, 2)), "the total length of the tree's paths exceeds the limit of 8 MiB");
-    assert_refused(check(nested(&["x".repeat(255)], 5)), "exceeds the limit of 64 levels or 1024 bytes");
+    assert_refused(
+        check(nested(&long, 2)),
+        "the total length of the tree's paths exceeds the limit of 8 MiB",
+    );
+    assert_refused(
+        check(nested(&["x".repeat(255)], 5)),
+        "exceeds the limit of 64 levels or 1024 bytes",
+    );
 
     // These names are not allowed in a tree.
     for (name, expected) in [

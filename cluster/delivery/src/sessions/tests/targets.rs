@@ -50,7 +50,8 @@ async fn a_slow_target_is_refused_and_charged_to_its_session() {
 
     let reason = expect_invalid(&mut minion, mine_get(compound(&slow))).await;
     assert!(
-        reason.contains("too expensive") && reason.contains("mostly for the grains of minion web-1"),
+        reason.contains("too expensive")
+            && reason.contains("mostly for the grains of minion web-1"),
         "{reason}"
     );
 

@@ -88,10 +88,13 @@ async fn recovery_keeps_surviving_revisions_and_a_restore_brings_back_all() -> a
     // A wrong path is refused with a hint.
     ensure!(apply("mistyped")?.contains("contains neither files.git"));
     let applied = apply(&repositories_dir(&test_cluster, 1).to_string_lossy())?;
-    let falls_back =
-        format!("lost its revision {} and is at {}", third.commit.short(), second.commit.short());
+    let falls_back = format!(
+        "lost its current revision {} and reverts to revision {}",
+        third.commit.short(),
+        second.commit.short()
+    );
     ensure!(
-        applied.contains(&falls_back) && applied.contains("3 of 4 revisions are whole"),
+        applied.contains(&falls_back) && applied.contains("revisions intact: 3 of 4"),
         "{applied}"
     );
 
@@ -108,7 +111,7 @@ async fn recovery_keeps_surviving_revisions_and_a_restore_brings_back_all() -> a
     test_cluster.kill_master(0)?;
     fs::remove_dir_all(test_cluster.cluster.fleet.masters[0].data())?;
     let restored = restore_backup(&test_cluster, 0, &archive)?;
-    ensure!(restored.contains("4 of 4 revisions are whole"), "{restored}");
+    ensure!(restored.contains("revisions intact: 4 of 4"), "{restored}");
     ensure!([&first, &second, &third].iter().all(|revision| has_revision(
         &test_cluster,
         0,

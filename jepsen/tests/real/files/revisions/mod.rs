@@ -72,7 +72,7 @@ async fn a_lagging_master_is_reported_and_not_counted(
         "1 of 2 voters would have every file revision",
     )
     .await?;
-    wait_for_cli_output(test_cluster, 2, "files show copy", "does not have the revision").await?;
+    wait_for_cli_output(test_cluster, 2, "files show copy", "does not have revision").await?;
     let save = format!("snapshot save {}", test_cluster.dir.path().join("archive").display());
     wait_for_cli_output(
         test_cluster,
@@ -90,7 +90,7 @@ async fn a_lagging_master_is_reported_and_not_counted(
     block_repositories(test_cluster, 1)?;
     let refused = try_push(test_cluster, 0, "alone")?;
     ensure!(
-        describe_output(&refused).contains("reached the disks of 1 of the 2 voters"),
+        describe_output(&refused).contains("only 1 of the 2 required voters stored it"),
         "{}",
         describe_output(&refused)
     );

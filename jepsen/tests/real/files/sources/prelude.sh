@@ -9,7 +9,7 @@ again() {
     local code errors=$LAB/errors.$BASHPID
     for _ in $(seq 60); do
         "$@" 2>"$errors" && code=0 || code=$?
-        grep -qE 'no quorum|outcome is unknown|(ask|try|use) another master|voters that it needs' "$errors" || break
+        grep -qE 'no quorum|outcome is unknown|(ask|try|use) another master|required voters' "$errors" || break
         sleep 1
     done
     cat "$errors" >&2

@@ -41,7 +41,7 @@ update() { saltern files update >~/said 2>&1 || cat ~/said; }
 until saltern secret set deploy <~/wrong; do sleep 1; done
 update
 grep 'cannot read /srv/salt.*Permission denied' ~/said
-grep 'gitfs_remotes: .*it asks for a key' ~/said
+grep 'gitfs_remotes: .*the remote requires an authorised SSH key' ~/said
 grep 'git_pillar: .*Host key verification failed.*known_hosts' ~/said
 
 # The command that the message names mends the directory.

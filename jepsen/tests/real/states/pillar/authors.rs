@@ -17,7 +17,7 @@ pub fn stay_in_their_environment(lab: &PillarLab) -> Result<()> {
     // The top file of `dev` is ignored unless `pillarenv=dev` is requested.
     lab.write("dev/top.sls", "dev: {'*': [mine]}")?;
     lab.write("dev/mine.sls", "role: taken-over")?;
-    lab.check_output(&push("first"), 0, &["counts only with pillarenv=dev"])?;
+    lab.check_output(&push("first"), 0, &["is ignored unless an admin passes pillarenv=dev"])?;
     lab.check_target_matches("-I role:db", "minion-1")?;
     lab.check_output("salt-run pillar.show_pillar minion-1 pillarenv=dev", 0, &["taken-over"])?;
     lab.check_output(
@@ -32,8 +32,15 @@ pub fn stay_in_their_environment(lab: &PillarLab) -> Result<()> {
 
     // Using a part of a secret as the name of another must not reveal it in the error.
     lab.write("dev/mine.sls", "{{ secret(secret('db/password')[:7]) }}")?;
-    let output = lab.check_output(&push("second"), 0, &["minion-1 does not render: mine.sls:1"])?;
-    ensure!(!output.contains(&SECOND_PASSWORD[..7]) && !output.contains("counts only"), "{output}");
+    let output = lab.check_output(
+        &push("second"),
+        0,
+        &["cannot render the pillar of minion-1: mine.sls:1"],
+    )?;
+    ensure!(
+        !output.contains(&SECOND_PASSWORD[..7]) && !output.contains("is ignored unless"),
+        "{output}"
+    );
 
     // Restore the top file. `dev` remains broken, but no minion uses it any more.
     lab.push("pillar", &[("top.sls", TOP)]).map(drop)
@@ -53,7 +60,7 @@ pub fn cannot_crash_a_master(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "! salt minion-2 state.apply good pillar='{go: 1}'",
         0,
-        &["gold.sls: the template needs more than 128 MiB"],
+        &["gold.sls: the pillar template exceeds the memory limit of 128 MiB"],
     )?;
     lab.run("salt minion-2 state.apply good").map(drop)
 }

@@ -71,7 +71,7 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     ] {
         let pushed = lab.push("pillar", &[("gold.sls", text)])?;
         ensure!(
-            pushed.contains(&format!("the pillar of minion-2 does not render: {location}")),
+            pushed.contains(&format!("cannot render the pillar of minion-2: {location}")),
             "{pushed}"
         );
 
@@ -87,12 +87,12 @@ pub fn starts_no_run(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "saltern doctor --no-local",
         1,
-        &["the pillar of minion-2 does not render: gold.sls:1"],
+        &["cannot render the pillar of minion-2: gold.sls:1"],
     )?;
     lab.check_output(
         "! salt -C 'not I@me:x' test.ping",
         0,
-        &["the target needs the pillar of minion-2"],
+        &["cannot match the target against the pillar of minion-2"],
     )?;
     lab.check_target_matches("-C 'not I@me:x and not minion-2'", "minion-1")?;
     lab.run("salt minion-1 state.apply good && test -e $LAB/started").map(drop)

@@ -107,9 +107,12 @@ fn by_grains(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
         ("include: [db]", "db.sls:3: secret 'db/password' does not exist or is not given"),
         (
             "tier: {{ grains.tier ~ '\\ninclude: [db]' }}",
-            "gold.sls:1: `saltern pillar show minion-2` tells why",
+            "gold.sls:1: run `saltern pillar show minion-2` to see the error",
         ),
-        ("{{ raise('only-for-db') }}", "gold.sls:1: `saltern pillar show minion-2` tells why"),
+        (
+            "{{ raise('only-for-db') }}",
+            "gold.sls:1: run `saltern pillar show minion-2` to see the error",
+        ),
         (&format!("l0: &l0 {{{{ grains.tier }}}}\n{bomb}"), "gold.sls:"),
     ] {
         lab.push("pillar", &[("gold.sls", careless)])?;
@@ -127,7 +130,7 @@ fn by_jobs(lab: &PillarLab, thief: &SocketMasters) -> Result<()> {
     lab.retry(&format!("saltern job show {own} | grep files"))?;
     for jid in [&others, &own, "20200101000000000001"] {
         let request = PillarRequest { job: Some(jid.parse()?), ..PillarRequest::default() };
-        ensure_refused(thief, Call::Pillar(request), "is not open for this minion")?;
+        ensure_refused(thief, Call::Pillar(request), "is no longer open for this minion")?;
     }
 
     let request =
@@ -161,7 +164,7 @@ fn by_files(thief: &SocketMasters) -> Result<()> {
         "the state tree is for all"
     );
     for object in [ObjectName::Commit, ObjectName::Root, ObjectName::Path("db.sls".into())] {
-        ensure_refused(thief, read(pillar, object), "not a usable revision")?;
+        ensure_refused(thief, read(pillar, object), "is unknown or too old to be used")?;
     }
 
     for path in

@@ -176,7 +176,7 @@ fn pillar_is_rendered_and_explained(lab: &PillarLab) -> Result<()> {
         "limits.sls:2 sets 4096 (base, from db.sls:1, top.sls:3)",
     ];
     lab.check_output("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
-    lab.check_output("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
+    lab.check_output("! saltern pillar explain minion-2 private", 0, &["key 'private' not found"])?;
 
     // `doctor` warns about the entry that trusts a grain, but not about the one that uses a label.
     let findings = lab.check_output(
@@ -200,7 +200,7 @@ fn pillar_can_be_targeted(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
-        &["a target by pillar reads the pillar: a is not allowed to run pillar.items"],
+        &["targeting by pillar requires permission to read the pillar: a is not allowed to run pillar.items"],
     )?;
     let seen = lab.check_output(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");

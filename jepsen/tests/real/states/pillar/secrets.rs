@@ -74,7 +74,7 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "! saltern secret give a",
         0,
-        &["there is no secret a: `saltern secret list` shows those there are"],
+        &["secret a not found; see `saltern secret list`"],
     )?;
 
     // Set the key, and create the target files so that the runs produce diffs.
@@ -125,7 +125,7 @@ pub fn never_leak(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         "! salt -C 'not I@password:Wal*' test.ping",
         0,
-        &["what the target compares holds a secret"],
+        &["the pillar value contains a secret"],
     )?;
     lab.check_output(
         "! salt minion-1 mine.send leak \"cat $LAB/out/plain\" mine_function=cmd.run",

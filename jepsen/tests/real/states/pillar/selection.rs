@@ -196,7 +196,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     }
 
     let by_admin = lab.run("salt minion-2 pillar.items unmask=True pillarenv=prod; true")?;
-    responses.push(("pillarenv=prod of an admin".into(), by_admin));
+    responses.push(("an admin passes pillarenv=prod".into(), by_admin));
 
     // A plan keeps the permissions of its author when an admin applies it.
     lab.push(
@@ -315,7 +315,7 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     // Request twice, because the second request would find a cached result of the first.
     for _ in 0..2 {
         let response = request_pillar(&lab, Some(&jid), None)?;
-        ensure!(response.contains("start it again"), "{response}");
+        ensure!(response.contains("run the job again"), "{response}");
     }
 
     Ok(())

@@ -262,7 +262,7 @@ fn minions_push_within_their_quota(lab: &StateLab) -> anyhow::Result<()> {
     let push = |arguments: &str, code, part| {
         lab.shell.check_output(&format!("salt web-1 cp.push {arguments}"), code, &[part])
     };
-    push("/srv/parts", 1, "masters take no files from minions")?;
+    push("/srv/parts", 1, "file uploads from minions are disabled")?;
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;
     push("/srv/parts", 0, "master-1")?;
     push("/srv/parts upload_path=../../minion-1/files/x", 1, "contains `..`")?;
@@ -272,7 +272,7 @@ fn minions_push_within_their_quota(lab: &StateLab) -> anyhow::Result<()> {
         push("/srv/planted", 1, "who does not own the target")?;
     }
 
-    push("/srv/parts upload_path=again", 1, "exceed file_recv_bytes_max")?;
+    push("/srv/parts upload_path=again", 1, "over its quota file_recv_bytes_max")?;
     push("/srv/parts remove_source=True", 0, "minions/web-1/files/srv/parts")?;
 
     lab.shell

@@ -125,7 +125,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/events?from=yesterday",
             &[],
             no_body(),
-            (INVALID, "invalid", "is no place in the events: give the id"),
+            (INVALID, "invalid", "specify the id of an event"),
         ),
         (
             "GET /v1/events?from=99999999.0",
@@ -144,25 +144,25 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/jobs",
             &[],
             job_body(r#", "ttl_ms": 0"#),
-            (INVALID, "invalid", "a time to live of 0 ms expires at once"),
+            (INVALID, "invalid", "invalid time to live of 0 ms"),
         ),
         (
             "POST /v1/jobs",
             &[],
             job_body(r#", "ttl_ms": 700000000"#),
-            (INVALID, "invalid", "a time to live of 700000000 ms is too long"),
+            (INVALID, "invalid", "exceeds the limit of 7 days"),
         ),
         (
             "POST /v1/jobs",
             &[],
             job_body(r#", "subset": 0"#),
-            (INVALID, "invalid", "a subset of 0 minions is empty: give at least 1"),
+            (INVALID, "invalid", "invalid subset of 0 minions; specify at least 1"),
         ),
         (
             "POST /v1/jobs",
             &[],
             job_body(r#", "batch": {"size": "1", "wait_ms": 90000000}"#),
-            (INVALID, "invalid", "a rest of 90000000 ms between turns is too long"),
+            (INVALID, "invalid", "the batch wait of 25 h exceeds the limit"),
         ),
         (
             "POST /v1/jobs",

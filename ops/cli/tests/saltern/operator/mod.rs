@@ -453,7 +453,7 @@ fn check_job_history_of_offline_minion(env: &mut OperatorCluster) -> anyhow::Res
     let jid = sent["jid"].as_str().context("a jid")?.to_owned();
 
     let while_offline = wait_for_history(env, &jid, &minion, |history| {
-        history.contains("no session") || history.contains("lost its session")
+        history.contains("has not connected since") || history.contains("has not reconnected")
     })?;
     assert!(
         while_offline.contains("\"state\": \"waiting\"")
@@ -464,7 +464,7 @@ fn check_job_history_of_offline_minion(env: &mut OperatorCluster) -> anyhow::Res
     env.cluster.fleet.start_minion(1)?;
     let after_restart =
         wait_for_history(env, &jid, &minion, |history| history.contains("\"committed\""))?;
-    assert!(after_restart.contains("accepted it, and it ended after"), "{after_restart}");
+    assert!(after_restart.contains("accepted the job, which finished after"), "{after_restart}");
 
     // A minion that the job did not target has no history, and the command exits with 2.
     let not_targeted = env.saltern(&["job", "why", &jid, "minion-1"])?;
