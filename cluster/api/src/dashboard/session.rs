@@ -570,7 +570,7 @@ mod tests {
 
         let HttpError(error) = result.expect("the form's own timeout").expect_err("half of a form");
         assert!(
-            error.message.contains("timed out after 15 s while receiving the form"),
+            error.message.contains("after 15 s while receiving the form; submit it again"),
             "{error:?}"
         );
     }

@@ -517,6 +517,7 @@ fn invalid_requests_are_explained() {
             keys::parse_decision("burn").err(),
             "invalid key operation \"burn\"; expected accept, reject or delete",
         ),
+        (keys::parse_form_value("web-1").err(), "invalid key selection"),
         (run::parse_target_kind("moon").err(), "invalid target type \"moon\"; expected one of: "),
     ] {
         let HttpError(error) = error.expect(expected);

@@ -220,6 +220,8 @@ mod tests {
                 .count()
         };
         assert_eq!((denied(1), denied(1), denied(2)), (50, 0, 50));
+        let HttpError(limited) = rates.count_failure(remote(1), wrong());
+        assert!(limited.message.contains("too many failed authentication attempts"), "{limited}");
         assert_eq!(rates.count_failure(Some(Caller::Local { uid: 5 }), wrong()), wrong());
     }
 }

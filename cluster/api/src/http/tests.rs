@@ -178,7 +178,7 @@ async fn every_refusal_has_the_same_body() {
             as_root(request("POST", "/submit", &oversized_body)),
             400,
             ApiErrorCode::Invalid,
-            "1048576",
+            "the request body is incomplete or exceeds the limit of 1048576",
         ),
         (
             as_root(request("GET", "/submit", "")),
@@ -187,7 +187,12 @@ async fn every_refusal_has_the_same_body() {
             "/submit does not support the method GET",
         ),
         (as_root(request("GET", "/v9/keys", "")), 404, ApiErrorCode::NotFound, "/v9/keys"),
-        (as_root(request("GET", "/slow", "")), 429, ApiErrorCode::Busy, "30000 ms"),
+        (
+            as_root(request("GET", "/slow", "")),
+            429,
+            ApiErrorCode::Busy,
+            "the request timed out after 30000 ms",
+        ),
         (
             as_root(request("POST", "/slow", "")),
             503,

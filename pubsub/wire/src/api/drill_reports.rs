@@ -103,7 +103,8 @@ mod tests {
             assert_eq!(good.parse::<ReportName>().expect(good).as_str(), good);
         }
         for bad in ["", ".", "..", ".a", "-a", "a/b", "A", "a b", "é", &"a".repeat(97)] {
-            assert!(bad.parse::<ReportName>().is_err(), "{bad}");
+            let error = bad.parse::<ReportName>().expect_err(bad).to_string();
+            assert!(error.contains("invalid drill report name"), "{error}");
         }
     }
 }

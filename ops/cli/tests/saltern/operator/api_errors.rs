@@ -59,7 +59,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/audit?limit=0",
             &[],
             no_body(),
-            (INVALID, "invalid", "invalid limit 0; request 1 to"),
+            (INVALID, "invalid", "audit log entries per page, and use `before`"),
         ),
         (
             "GET /v1/audit?before=3&after=2",
@@ -77,7 +77,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/jobs?limit=5000",
             &[],
             no_body(),
-            (INVALID, "invalid", "invalid limit 5000; request 1 to"),
+            (INVALID, "invalid", "jobs per page, and use `before`"),
         ),
         (
             "GET /v1/keys",
@@ -89,7 +89,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "GET /v1/keys?revision=99999999",
             &["saltern-deadline-ms: 200"],
             no_body(),
-            (429, "busy", "did not reach the requested log index 99999999 within"),
+            (429, "busy", "and did not reach the requested log index 99999999"),
         ),
         (
             "GET /v1/keys",
@@ -240,7 +240,7 @@ fn cases(jid: &str) -> Vec<ErrorCase<'_>> {
             "POST /v1/moves",
             &[],
             move_body(501),
-            (INVALID, "invalid", "cannot move 501 minions in one request"),
+            (INVALID, "invalid", "501 minions in one request: this exceeds the limit of"),
         ),
         (
             "POST /v1/moves",
@@ -293,7 +293,11 @@ pub fn check_error_messages(env: &OperatorCluster, jid: &str) -> anyhow::Result<
             &pattern,
             &[],
             String::new(),
-            (400, "invalid", "the audit action pattern is 300 bytes long"),
+            (
+                400,
+                "invalid",
+                "is 300 bytes long, which exceeds the limit of 256; use a shorter pattern",
+            ),
         ),
     )?;
     check_request_id_reuse(env)?;
@@ -388,7 +392,7 @@ fn check_request_id_reuse(env: &OperatorCluster) -> anyhow::Result<()> {
     ensure!(status == 200, "{body}");
 
     let secret_lost =
-        (409, "conflict", "already created token \"once\", and its secret cannot be shown again");
+        (409, "conflict", "an earlier attempt of this request already created token \"once\"");
     expect_error(env, ("POST /v1/tokens", &id, token_body("once", 60_000, ""), secret_lost))?;
     let different_request =
         (409, "conflict", "this request id was already used for a different request");
