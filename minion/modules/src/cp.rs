@@ -130,7 +130,7 @@ fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
 
     let chunk = BASE64_STANDARD
         .decode(chunk)
-        .map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
+        .map_err(|error| ArgumentError(format!("chunk is not valid base64: {error}")))?;
 
     // Append the chunk to the partial file for this destination. The first chunk starts a new file.
     let dir = Path::new(CACHE_DIR).join("received");
@@ -151,7 +151,9 @@ fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
     let mut content = host.open_existing(&partial)?;
     host.remove(&partial)?;
     if actual_hash.ok() != Some(expected_hash) {
-        return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
+        return Err(cannot("write", &dest)(
+            "the received data does not match its checksum; copy the file again",
+        ));
     }
 
     host.create_dirs(dest.parent().unwrap_or(&dest))?;
@@ -243,7 +245,7 @@ fn parse_tree_url<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str)
     match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => Ok((saltenv, path)),
         Source::Local(_) | Source::Remote => {
-            Err(ArgumentError("a directory can only come from salt://".into()))
+            Err(ArgumentError("the source of a directory must be a salt:// URL".into()))
         }
     }
 }
@@ -253,7 +255,7 @@ fn destination(host: &Host, args: &Args) -> Result<String, FunctionError> {
     if dest.starts_with('/') {
         Ok(dest)
     } else {
-        Err(ArgumentError(format!("dest {dest:?} is not absolute")).into())
+        Err(ArgumentError(format!("dest {dest:?} is not an absolute path")).into())
     }
 }
 

@@ -38,7 +38,7 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     shell.check_output(
         "salt minion-1 cmd.run_bg true timeout=1",
         1,
-        &["in the background has no stdin and no timeout"],
+        &["are not supported for a background command"],
     )?;
 
     // This job starts a child and a daemon in its own session, and then waits. When the job is

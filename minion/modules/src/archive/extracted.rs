@@ -84,7 +84,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     // listing.
     let record = ExtractionRecord::read(host, args)?;
     if host.metadata(&name)?.is_some_and(|metadata| metadata.is_file()) {
-        return Err(cannot("extract to", name)("it is a file"));
+        return Err(cannot("extract to", name)("the path is a file; set name to a directory"));
     }
 
     // The path in `if_missing` proves nothing if the last extraction was interrupted.
@@ -138,7 +138,9 @@ impl Extraction {
         let version = self.version(host)?;
         let is_recorded = self.record.has_version(&version);
         if is_recorded && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
-            return CheckOutcome::in_sync("The archive has the hash of the one that was extracted");
+            return CheckOutcome::in_sync(
+                "Archive was not extracted again, because its hash is unchanged",
+            );
         }
 
         // Use the cached listing if it is for this version, which avoids fetching the archive.
@@ -232,7 +234,9 @@ impl Extraction {
         let top = top_level(members);
         let count = |kind| top.iter().filter(|member| member.kind == kind).count();
         if top.is_empty() {
-            return Err(cannot("extract", without_password(&self.origin.url))("it holds no files"));
+            return Err(cannot("extract", without_password(&self.origin.url))(
+                "the archive is empty",
+            ));
         }
 
         if self.args.flag("enforce_toplevel", true)?
@@ -288,7 +292,8 @@ impl Extraction {
 
         match conflicts.iter().find(|path| !may_remove && !is_placeholder(path)) {
             Some(path) => Err(FunctionError::Failed(format!(
-                "{} is of another type than in the archive: set force to replace it",
+                "{} exists, but its file type differs from that in the archive: set force to True \
+                 to replace it",
                 path.display()
             ))),
             None => Ok((is_complete, conflicts)),

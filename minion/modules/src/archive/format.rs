@@ -47,7 +47,8 @@ impl ArchiveFormat {
         });
         format.ok_or_else(|| {
             ArgumentError(format!(
-                "the name {file_name:?} does not tell the format: set archive_format to tar or zip"
+                "cannot detect the archive format from the file name {file_name:?}; set \
+                 archive_format to tar or zip"
             ))
         })
     }
@@ -111,7 +112,8 @@ impl ArchiveFormat {
 
             if path.has_root() || path.components().any(|part| part == Component::ParentDir) {
                 return Err(FunctionError::Failed(format!(
-                    "The archive holds {}, which leads out of its directory: do not trust it",
+                    "Refusing to use the archive: its member {} would be extracted outside the \
+                     target directory. Check where the archive came from",
                     path.display()
                 )));
             }

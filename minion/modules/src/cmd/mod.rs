@@ -66,14 +66,14 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
         (Some(words), _) => words,
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
         (None, None) => shlex::split(&args.required_text("cmd")?)
-            .ok_or_else(|| ArgumentError("cmd has a quote that is not closed".into()))?,
+            .ok_or_else(|| ArgumentError("cmd contains an unclosed quote".into()))?,
     };
 
     if argv.first().is_none_or(String::is_empty) {
         return Err(ArgumentError("cmd is empty".into()));
     }
     if argv.iter().any(|word| word.contains('\0')) {
-        return Err(ArgumentError("cmd holds a zero byte".into()));
+        return Err(ArgumentError("cmd contains a NUL byte".into()));
     }
 
     Ok(argv)
@@ -204,7 +204,8 @@ async fn run_bg(context: Context, args: Args) -> FunctionResult {
     let program = build_program(&context, &args, command_argv(&args)?)?;
     if program.stdin.is_some() || program.timeout.is_some() {
         return Err(ArgumentError(
-            "a command in the background has no stdin and no timeout: use cmd.run with --async"
+            "stdin and timeout are not supported for a background command; use cmd.run with \
+             --async instead"
                 .into(),
         )
         .into());

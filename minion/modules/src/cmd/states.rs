@@ -210,9 +210,11 @@ fn execute(
         ..StateResult::new(comment, output.to_value())
     };
     if args.get("user").is_some() && program.runas.is_none() {
-        report
-            .warnings
-            .push("The argument 'user' has no effect, as in Salt: write 'runas'.".into());
+        report.warnings.push(
+            "The argument 'user' has no effect, as in Salt. Use 'runas' to run the command \
+                   as another user."
+                .into(),
+        );
     }
 
     Ok(if args.non_empty("stateful").is_some() {

@@ -34,7 +34,8 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         args.internal("__dependents__").and_then(Value::as_array).filter(|ids| !ids.is_empty())
     else {
         return Err(FunctionError::Failed(format!(
-            "Orphaned accumulator {name}: give it a require_in for the state of {file}"
+            "Orphaned accumulator {name}: no state uses its text. Add a require_in that names the \
+             state that manages {file}"
         )));
     };
 

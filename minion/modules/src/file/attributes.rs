@@ -25,7 +25,7 @@ pub(super) fn desired_flags(args: &Args) -> Result<Option<BTreeSet<char>>, Argum
     let Some(flags) = args.text("attrs")? else { return Ok(None) };
     if !flags.chars().all(|flag| flag == 'e' || FLAGS.contains(flag)) {
         return Err(ArgumentError(format!(
-            "attrs {flags:?} has an unknown flag: use letters of {FLAGS}"
+            "attrs {flags:?} contains an unknown flag; the supported chattr flags are {FLAGS}"
         )));
     }
     Ok(Some(flags.chars().filter(|flag| *flag != 'e').collect()))

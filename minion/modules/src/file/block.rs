@@ -82,7 +82,8 @@ impl Block {
 
         if is_inside {
             return Err(FunctionError::Failed(format!(
-                "Unterminated marked block: add the line {:?} where it ends",
+                "Unterminated marked block: the file has the start marker but no end marker. Add \
+                 the line {:?} at the end of the block",
                 self.end
             )));
         }

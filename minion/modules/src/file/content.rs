@@ -54,8 +54,8 @@ impl Content {
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
             return Err(FunctionError::Failed(format!(
-                "The value {value} would result in empty contents: give a text, \
-                 and set allow_empty to True"
+                "The value {value} would result in empty contents: specify some text, or use an \
+                 empty string with allow_empty set to True"
             )));
         }
 
@@ -90,10 +90,9 @@ impl Content {
 
         let mut data = match args.non_empty_text("dataset_pillar")? {
             Some(key) => require_value("Pillar", &key, host.tree().pillar(&key, ":")?)?,
-            None => args
-                .get("dataset")
-                .cloned()
-                .ok_or_else(|| ArgumentError("it needs dataset or dataset_pillar".into()))?,
+            None => args.get("dataset").cloned().ok_or_else(|| {
+                ArgumentError("either dataset or dataset_pillar is required".into())
+            })?,
         };
 
         if args.flag("merge_if_exists", false)?

@@ -51,7 +51,7 @@ impl DesiredDirectory {
             options.iter().find(|option| !RECURSE_OPTIONS.contains(&option.as_str()))
         {
             return Err(ArgumentError(format!(
-                "recurse does not know {option:?}: list some of {}",
+                "invalid recurse option {option:?}; the valid options are {}",
                 RECURSE_OPTIONS.join(", ")
             )));
         }

@@ -164,7 +164,10 @@ fn parse_amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), Argume
         .split_inclusive(char::is_alphabetic)
         .try_fold((0, 1), add);
     sum.ok_or_else(|| {
-        ArgumentError(format!("{given:?} is no amount such as size=+10m or mtime=-2d"))
+        ArgumentError(format!(
+            "invalid size or age {given:?}; use a value such as size=+10m or \
+                               mtime=-2d"
+        ))
     })
 }
 
@@ -193,7 +196,7 @@ fn column(
         .into(),
         _ => {
             return Err(ArgumentError(format!(
-                "print has no column {key:?}: use path, name, size, type, mode, mtime, user, \
+                "invalid print column {key:?}; use path, name, size, type, mode, mtime, user, \
                  group or md5"
             ))
             .into());

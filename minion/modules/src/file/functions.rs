@@ -28,7 +28,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.link", |host, args| {
         let source = absolute_path_arg(host, args, "src")?;
         host.change_at(
-            "make the link",
+            "create the link",
             absolute_path_arg(host, args, "path")?.as_ref(),
             |location| {
                 location.create_hard_link(&host.resolver().locate(source.as_ref(), LastLink::Keep)?)
@@ -114,7 +114,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
 /// parsed as a keyword.
 fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
     if let Some(keyword) = args.keywords().keys().find(|key| *key != "args") {
-        args.reject_keyword(keyword, "write a line with an equals sign as args='a=b'")?;
+        args.reject_keyword(
+            keyword,
+            "to write a line that contains an equals sign, pass it as args='a=b'",
+        )?;
     }
     let lines = [args.rest_texts()?, args.texts("args")?].concat();
     Ok((lines.iter().flat_map(|line| [line, "\n"]).collect(), lines.len()))
@@ -187,7 +190,10 @@ fn link(host: &HostMut, args: &Args) -> FunctionResult {
     let target = args.required_text("src")?;
     let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
     if !may_replace && host.link(&path).is_some_and(|current| current != Path::new(&target)) {
-        return Err(cannot("make the link", path)("another link is there; set force"));
+        return Err(cannot("create the link", path)(
+            "a link with a different target already exists; pass force=True \
+                                 to replace it",
+        ));
     }
 
     let args =
@@ -204,7 +210,9 @@ fn copy(host: &HostMut, args: &Args) -> FunctionResult {
 
     if host.metadata(&from)?.ok_or_else(|| not_found(&source))?.is_dir() {
         if !args.flag("recurse", false)? {
-            return Err(cannot("copy", source)("it is a directory; set recurse"));
+            return Err(cannot("copy", source)(
+                "it is a directory; pass recurse=True to copy it with its contents",
+            ));
         }
         if args.flag("remove_existing", false)? {
             host.remove(&to)?;
@@ -226,7 +234,7 @@ fn move_path(host: &HostMut, args: &Args) -> FunctionResult {
         to.extend(from.file_name());
     }
     if (moves_into_dir || host.is_dir(from)) && host.symlink_metadata(&to)?.is_some() {
-        return Err(cannot("move to", to)("it exists; remove it first"));
+        return Err(cannot("move to", to)("the destination already exists; remove it first"));
     }
 
     paths::move_over(host, args, from, &to)?;

@@ -68,7 +68,7 @@ fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     let mut pairs = args.mapping("key_values")?;
     pairs.extend(args.text("key")?.zip(args.get("value").cloned()));
     if pairs.is_empty() {
-        return Err(ArgumentError("it needs key and value, or key_values".into()));
+        return Err(ArgumentError("either key and value, or key_values, is required".into()));
     }
 
     let lines_left = args.integer("count")?.unwrap_or(1);

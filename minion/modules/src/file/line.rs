@@ -64,10 +64,11 @@ fn backup_suffix(host: &Host) -> String {
 fn edit_text(args: &Args, text: &str) -> Result<String, FunctionError> {
     let mode = args.choice("mode", &["ensure", "insert", "replace", "delete"])?;
     let mode = mode.ok_or_else(|| {
-        ArgumentError("it needs a mode: ensure, insert, replace or delete".into())
+        ArgumentError("mode is required; set it to ensure, insert, replace or delete".into())
     })?;
     let content = args.get("content").map(python::text).or((mode == "delete").then(String::new));
-    let content = content.ok_or_else(|| ArgumentError(format!("the mode {mode} needs content")))?;
+    let content =
+        content.ok_or_else(|| ArgumentError(format!("content is required when mode is {mode}")))?;
 
     let lines = text.split_inclusive('\n').map(Into::into).collect();
     let omits_final_newline = !text.is_empty() && !text.ends_with('\n');
@@ -142,7 +143,10 @@ impl LineEdit {
                 (Some(after), None) => (after + 1, after),
                 (None, None) => {
                     return Err(FunctionError::Failed(
-                        "No line matches before or after, so the new one has no place".into(),
+                        "Cannot insert the line: no line of the file matches the 'before' or \
+                         'after' argument. Set one of them to a pattern that matches exactly one \
+                         line"
+                            .into(),
                     ));
                 }
             };
@@ -163,7 +167,9 @@ impl LineEdit {
             _ if (after + 1..before).any(|index| self.has_content_at(index)) => {}
             _ => {
                 return Err(FunctionError::Failed(
-                    "At most one line may stand between after and before".into(),
+                    "Cannot insert the line: the line that matches 'after' must come before the \
+                     line that matches 'before', with at most one line between them"
+                        .into(),
                 ));
             }
         }
@@ -187,7 +193,8 @@ impl LineEdit {
             [] => Ok(None),
             [index] => Ok(Some(index)),
             _ => Err(FunctionError::Failed(format!(
-                "Several lines match {side}: make its pattern narrower"
+                "Several lines match the '{side}' argument: use a pattern that matches exactly \
+                 one line"
             ))),
         }
     }

@@ -61,7 +61,7 @@ fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     match text::render_sources(host, args)? {
         texts if !texts.is_empty() => Ok(texts),
         _ if args.get("text").is_none() => {
-            Err(ArgumentError("it needs text, source or sources".into()).into())
+            Err(ArgumentError("one of text, source and sources is required".into()).into())
         }
         _ => Ok(args.list("text").iter().map(python::text).collect()),
     }

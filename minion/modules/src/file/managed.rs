@@ -78,8 +78,11 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         }
     } else if keeps_mode {
         // `mode: keep` copies the mode of the source.
-        let source =
-            origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
+        let source = origin
+            .fetch(host)?
+            .open()?
+            .metadata()
+            .map_err(cannot("read the mode of", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
     }
 

@@ -118,7 +118,7 @@ pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentE
     let digits = text.trim_matches(['"', '\'']).trim_start_matches("0o");
     let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777);
     mode.map(Some).ok_or_else(|| {
-        ArgumentError(format!("{argument} has to be a mode such as '0644', not {text:?}"))
+        ArgumentError(format!("{argument} must be an octal mode such as '0644', not {text:?}"))
     })
 }
 

@@ -228,7 +228,8 @@ pub(super) fn check_not_nested(host: &Host, from: &Path, to: &Path) -> Result<()
 
     if real_from.starts_with(&real_to) || real_to.starts_with(&real_from) {
         return Err(FunctionError::Failed(format!(
-            "{} and {} lie within each other: choose another place",
+            "Cannot copy or move {} to {}: the paths are the same, or one contains the other. \
+             Choose another destination",
             from.display(),
             to.display()
         )));

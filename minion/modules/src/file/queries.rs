@@ -174,7 +174,7 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
     let name = args.text(argument)?.unwrap_or_else(|| "sha256".into());
     let algorithm = Algorithm::named(&name).ok_or_else(|| {
         ArgumentError(format!(
-            "{name:?} is no hash function: use md5, sha1, sha224, sha256, sha384 or sha512"
+            "unknown hash algorithm {name:?}; use md5, sha1, sha224, sha256, sha384 or sha512"
         ))
     })?;
     (algorithm.digest)(&mut host.open_existing(&path)?).map_err(cannot("read", path))
@@ -184,7 +184,7 @@ fn check_hash(host: &Host, args: &Args) -> FunctionResult {
     let path = path_arg(host, args)?;
     let given = args.required_text("file_hash")?;
     let checksum = Checksum::parse(&given).ok_or_else(|| {
-        ArgumentError(format!("file_hash has to be like sha256=DIGITS, not {given:?}"))
+        ArgumentError(format!("invalid file_hash {given:?}; use the form sha256=<hex digits>"))
     })?;
     return_value(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
 }

@@ -97,7 +97,7 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let mut differing = DesiredEntries::new();
     for (path, item) in items {
         let predicted = if item.must_remove_existing(host, args, &path)? {
-            json!({"diff": "Replaced by what the source has"})
+            json!({"diff": "Replaced, because the source has a different file type"})
         } else {
             match item.check(host, args, &path)? {
                 CheckOutcome::InSync(_) => continue,
@@ -200,7 +200,9 @@ fn desired_entries(host: &Host, args: &Args, dir: &Path) -> Result<DesiredEntrie
     let mut items = None;
     for url in &sources {
         let Source::Tree { saltenv, path: root } = Source::parse(url, args.saltenv())? else {
-            return Err(ArgumentError("a directory can only come from salt://".into()).into());
+            return Err(
+                ArgumentError("the source of a directory must be a salt:// URL".into()).into()
+            );
         };
         let Some(entries) = host.tree().list(saltenv, root)? else { continue };
         let source = |path: &str| format!("salt://{root}/{path}?saltenv={saltenv}");
@@ -212,7 +214,7 @@ fn desired_entries(host: &Host, args: &Args, dir: &Path) -> Result<DesiredEntrie
 
     items.ok_or_else(|| {
         FunctionError::Failed(format!(
-            "Recurse failed: the tree has no directory {}",
+            "Recurse failed: directory {} not found in the state tree",
             sources.join(", ")
         ))
     })

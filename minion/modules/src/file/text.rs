@@ -71,7 +71,7 @@ impl TextFile {
         let text = encoding(args)?.decode(bytes.as_deref().unwrap_or_default());
         let text = text.filter(|text| !text.bytes().take(SNIFFED_BYTES).any(|byte| byte == 0));
         let text = text
-            .ok_or("it is binary, or has another encoding")
+            .ok_or("it is binary, or its encoding differs from the encoding argument")
             .map_err(cannot("read text from", name))?;
         Ok(Self { text, name: name.into(), args: args.clone(), bytes, backup: None })
     }
@@ -243,7 +243,8 @@ pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, FunctionError> 
     let encoded = encoding(args)?.encode(text, errors.unwrap_or("strict"));
     encoded.map_err(|character| {
         FunctionError::Failed(format!(
-            "The encoding has no {character:?}: choose another one, or set encoding_errors"
+            "The character {character:?} cannot be written in the specified encoding: choose \
+             another encoding, or set encoding_errors"
         ))
     })
 }
@@ -252,7 +253,7 @@ fn encoding(args: &Args) -> Result<Encoding, ArgumentError> {
     let name = args.non_empty_text("encoding")?;
     Encoding::named(name.as_deref()).ok_or_else(|| {
         ArgumentError(format!(
-            "{:?} is no known encoding, such as utf-8 or latin-1",
+            "unknown encoding {:?}; use a name such as utf-8 or latin-1",
             name.unwrap_or_default()
         ))
     })

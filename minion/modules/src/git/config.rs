@@ -48,7 +48,7 @@ fn missing_prerequisite(host: &Host, args: &Args) -> Result<Option<String>, Func
     }
     Ok(super::missing_prerequisite(host, args)?.or(dir
         .filter(|path| !host.is_dir(path))
-        .map(|path| format!("There is no repository at {path}"))))
+        .map(|path| format!("Repository directory {path} does not exist"))))
 }
 
 /// Checks the `git.config_set` state, which gives the key `name` exactly the values in `value` or
@@ -63,7 +63,9 @@ pub(super) fn set(host: &Host, args: &Args) -> CheckResult {
             args.list("multivar").iter().map(python::text).collect()
         }
         (None, Some(text)) => python::text(text).split(',').map(Into::into).collect(),
-        _ => return Err(ArgumentError("it needs either value or multivar".into()).into()),
+        _ => {
+            return Err(ArgumentError("exactly one of value and multivar is required".into()).into());
+        }
     };
 
     if let Some(problem) = missing_prerequisite(host, args)? {
@@ -128,7 +130,8 @@ pub(super) fn unset(host: &Host, args: &Args) -> CheckResult {
     }
     if entries.len() > changes.len() && !args.flag("all", false)? {
         return Err(FunctionError::Failed(format!(
-            "A key that matches {name} has several values: set all to unset them"
+            "A git configuration key that matches {name} has several values: set 'all' to True to \
+             unset all of them"
         )));
     }
 

@@ -18,8 +18,8 @@ use serde_json::json;
 /// The parameters that Salt has removed but old state trees still use, each with advice for the
 /// error message. As in Salt, using one fails only that state, not the whole run.
 const REMOVED_PARAMETERS: [(&str, &str); 2] = [
-    ("force", "choose among force_clone, force_checkout, force_fetch and force_reset"),
-    ("always_fetch", "leave it out, since each run asks the remote"),
+    ("force", "use force_clone, force_checkout, force_fetch or force_reset instead"),
+    ("always_fetch", "remove it, because every run checks the remote for changes"),
 ];
 
 /// A git repository as a `git.latest` or `git.cloned` state declares it.
@@ -66,9 +66,10 @@ struct RepositorySnapshot {
 pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
     if let Some((name, remedy)) = REMOVED_PARAMETERS.iter().find(|(name, _)| args.was_passed(name))
     {
-        return Err(
-            ArgumentError(format!("Salt has dropped the parameter {name}: {remedy}")).into()
-        );
+        return Err(ArgumentError(format!(
+            "the parameter {name} is no longer supported, as in Salt; {remedy}"
+        ))
+        .into());
     }
 
     // Handle a repository that is missing or only partly cloned.
@@ -291,8 +292,8 @@ impl DeclaredRepository {
             && self.args.flag("force_reset", false) != Ok(true)
         {
             return Err(FunctionError::Failed(format!(
-                "{git_dir} has no index, as after a killed clone: run `git reset` there, \
-                 or remove the clone"
+                "{git_dir} has no index file, probably because a clone was interrupted: run `git \
+                 reset` in the repository, or remove the clone"
             )));
         }
 
@@ -566,7 +567,8 @@ impl DeclaredRepository {
         let output = host.run(&fetch.args(self.named_ref()))?;
         if output.retcode != 0 && output.stderr.contains("non-fast-forward") {
             return Err(FunctionError::Failed(format!(
-                "The remote's history was rewritten: set force_fetch to follow it.\n{}",
+                "Cannot fetch, because the remote's history was rewritten: set force_fetch to \
+                 True to accept the new history.\n{}",
                 output.stderr
             )));
         }
@@ -672,7 +674,7 @@ impl DeclaredRepository {
     ) -> Result<(), FunctionError> {
         let may_reset = self.may_reset();
         let (lost, remedy) = if loses_commits && !may_reset {
-            ("commits, as it is no fast-forward", "force_reset")
+            ("local commits, because it is not a fast-forward", "force_reset")
         } else if is_dirty && switches && !self.args.flag("force_checkout", false)? {
             ("uncommitted changes", "force_checkout")
         } else if is_dirty && !switches && !may_reset {
@@ -682,7 +684,7 @@ impl DeclaredRepository {
         };
 
         Err(FunctionError::Failed(format!(
-            "The update of {} would discard {lost}: set {remedy} to allow that",
+            "The update of {} would discard {lost}: set {remedy} to True to allow that",
             self.target
         )))
     }

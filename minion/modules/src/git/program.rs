@@ -54,7 +54,9 @@ impl Git {
         if let Some(user) = args.non_empty_text("https_user")? {
             let server = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             let server = server.ok_or_else(|| {
-                ArgumentError("https_user needs a URL that begins with https://".into())
+                ArgumentError(
+                    "https_user requires a repository URL that begins with https://".into(),
+                )
             })?;
             let helper = format!("credential.https://{server}.helper={CREDENTIAL_HELPER}");
             program =
@@ -183,7 +185,8 @@ pub(super) fn parse_refs(output: &str) -> Refs {
 pub(super) fn non_option_arg(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
     match args.non_empty_text(argument)? {
         Some(value) if value.starts_with('-') => Err(ArgumentError(format!(
-            "{argument} {value:?} would be an option of git: leave out the dash"
+            "invalid {argument} {value:?}: git would treat it as an option; remove the leading \
+             dash"
         ))),
         value => Ok(value),
     }

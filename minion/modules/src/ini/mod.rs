@@ -122,7 +122,8 @@ fn set_options(
         let after = document::normalize_value(&python::text(value));
         if after.lines().skip(1).any(|line| document::parse_header(line.trim()).is_some()) {
             return Err(FunctionError::Failed(format!(
-                "A line in the value of {key} would begin a section: join it to the one before"
+                "A line in the value of {key} looks like an INI section header: join it to the \
+                 previous line"
             )));
         }
         if before != Some(&after) {

@@ -192,7 +192,7 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
     let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
     let calls = [
         ("get_file salt://large /a/b", 1, "pass makedirs=True"),
-        ("get_file salt://large a", 1, "is not absolute"),
+        ("get_file salt://large a", 1, "is not an absolute path"),
         ("get_file salt://large '/a/{{ grains.id }}' makedirs=True template=jinja", 0, "/a/web-1"),
         ("hash_file /a/web-1", 0, &sum),
         ("hash_file salt://large", 0, &sum),
@@ -200,8 +200,8 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
         ("get_file salt://../pillar/top.sls /a", 1, "could lead outside the file root"),
         ("is_cached 'salt://x?saltenv=../..'", 1, "invalid environment name"),
         ("get_dir salt://web/site /srv", 0, "/srv/site/em pty"),
-        ("get_dir /etc /srv", 1, "a directory can only come from salt://"),
-        ("recv_chunked /torn %", 1, "chunk is no base64"),
+        ("get_dir /etc /srv", 1, "the source of a directory must be a salt:// URL"),
+        ("recv_chunked /torn %", 1, "chunk is not valid base64"),
         ("push srv", 1, "must be absolute and must not contain"),
         ("get_url salt://only dest=None saltenv=dev", 0, "of dev"),
         ("cache_file salt://top.sls", 0, "/files/base/top.sls"),
@@ -214,7 +214,7 @@ fn files_are_copied(lab: &StateLab) -> anyhow::Result<()> {
         ("list_master prefix=web", 0, "web/site/Case"),
         ("list_master_dirs", 0, "web/site/hollow"),
         ("get_file_str salt://top.sls", 0, "[web]"),
-        ("recv_chunked /torn YQ== append=True sha256=00", 1, "parts of it are missing"),
+        ("recv_chunked /torn YQ== append=True sha256=00", 1, "does not match its checksum"),
     ];
 
     for (call, code, expected) in calls {

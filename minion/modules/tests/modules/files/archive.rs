@@ -44,7 +44,7 @@ fn a_download_is_extracted_again_only_if_it_changes_or_a_member_is_missing() {
     host.assert_fails_unchanged(
         EXTRACTED,
         archive(json!({})),
-        "is of another type than in the archive",
+        "its file type differs from that in the archive",
     );
     host.assert_converges(EXTRACTED, archive(json!({"force": true})));
 
@@ -84,9 +84,9 @@ fn an_unsafe_or_invalid_archive_is_rejected_before_extraction() {
         "{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"
     ));
     for (overrides, expected_error) in [
-        (json!({"source": "/up.tar"}), "which leads out of its directory"),
+        (json!({"source": "/up.tar"}), "would be extracted outside the target directory"),
         (json!({"source": "/flat.tar"}), "does not have a single top-level directory"),
-        (json!({"source": "/a.rar"}), "does not tell the format"),
+        (json!({"source": "/a.rar"}), "cannot detect the archive format"),
         (json!({"source_hash": "0".repeat(64)}), "does not match actual checksum"),
         (json!({"enforce_ownership_on": "/etc"}), "enforce_ownership_on must be within"),
     ] {

@@ -10,7 +10,7 @@ async fn a_list_command_runs_and_a_zero_byte_or_huge_command_gives_an_error() {
     let too_long = json!("x".repeat(4 << 20));
     for (cmd, expected) in [
         (json!(["echo", "a  $b"]), "a  $b"),
-        (json!("a\0b"), "cmd holds a zero byte"),
+        (json!("a\0b"), "cmd contains a NUL byte"),
         (too_long, "Unable to run "),
     ] {
         let call = Invocation {

@@ -72,7 +72,7 @@ fn destructive_or_invalid_path_states_fail_without_changes() {
             "Refusing to clean the root directory",
         ),
         ("file.directory", json!({"name": "/f"}), "Specified location /f exists and is a file"),
-        ("file.directory", json!({"name": "/d", "recurse": ["all"]}), "recurse does not know"),
+        ("file.directory", json!({"name": "/d", "recurse": ["all"]}), "invalid recurse option"),
         (
             "file.directory",
             json!({"name": "/d", "max_depth": -1}),
@@ -92,17 +92,17 @@ fn destructive_or_invalid_path_states_fail_without_changes() {
         (
             "file.rename",
             json!({"name": "/d", "source": "/d/f", "force": true}),
-            "lie within each other",
+            "one contains the other",
         ),
         (
             "file.recurse",
             json!({"name": "/d", "source": "salt://no", "clean": true}),
-            "the tree has no directory",
+            "not found in the state tree",
         ),
         (
             "file.recurse",
             json!({"name": "/d", "source": "/srv"}),
-            "a directory can only come from salt://",
+            "the source of a directory must be a salt:// URL",
         ),
         (
             "file.recurse",
@@ -117,7 +117,7 @@ fn destructive_or_invalid_path_states_fail_without_changes() {
         (
             "file.rename",
             json!({"name": "/f", "source": "/l", "force": true}),
-            "lie within each other",
+            "one contains the other",
         ),
         ("file.exists", json!({"name": "/no"}), "Specified path /no does not exist"),
         ("file.missing", json!({"name": "/f"}), "Specified path /f exists"),

@@ -59,7 +59,7 @@ fn wrong_edits_are_refused() {
             json!({"pattern": r"(0|00)+\1(?!0|$)", "repl": ""}),
             "simplify the pattern",
         ),
-        ("file.append", json!({}), "it needs text, source or sources"),
+        ("file.append", json!({}), "one of text, source and sources is required"),
         ("file.append", json!({"name": "/binary", "text": "x"}), "it is binary"),
         ("file.comment", json!({"regex": "x"}), "Pattern not found"),
         ("file.blockreplace", json!({}), "Markers were not found in file"),
@@ -100,7 +100,11 @@ fn an_ini_value_stays_within_its_option_and_section() {
     let set = |value| json!({"name": "/f", "sections": {"a": {"x": value}}});
     host.assert_converges("ini.options_present", set(" one\ny = two\n"));
     assert_eq!(host.sh("cat f"), "[a]\nx = one\n  y = two\n\n[b] ; c\nx = 2");
-    host.assert_fails_unchanged("ini.options_present", set("one\n[c]"), "would begin a section");
+    host.assert_fails_unchanged(
+        "ini.options_present",
+        set("one\n[c]"),
+        "looks like an INI section header",
+    );
 }
 
 #[test]
@@ -122,12 +126,12 @@ fn file_line_needs_an_unambiguous_position() {
             "before": before,
         })
     };
-    host.assert_fails_unchanged("file.line", line("a", ""), "make its pattern narrower");
-    host.assert_fails_unchanged("file.line", line("z", ""), "No line matches before or after");
+    host.assert_fails_unchanged("file.line", line("a", ""), "Several lines match the");
+    host.assert_fails_unchanged("file.line", line("z", ""), "no line of the file matches");
     host.assert_fails_unchanged(
         "file.line",
         line("a1", "a2"),
-        "At most one line may stand between",
+        "with at most one line between them",
     );
     host.assert_converges("file.line", line("b", ""));
     host.assert_in_sync("file.line", line("a1", "a2"));

@@ -50,12 +50,12 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     host.sh(&format!("cd up; echo 4 >f; {COMMIT}"));
     host.assert_fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
     host.sh(&format!("cd up; echo 5 >f; {COMMIT} --amend"));
-    host.assert_fails(LATEST, clone.clone(), "set force_fetch to follow it");
+    host.assert_fails(LATEST, clone.clone(), "set force_fetch to True");
     assert_eq!(host.sh("cat w/f"), "mine");
 
     // The force options override both. An older revision needs its own branch.
     host.assert_converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
-    host.assert_fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
+    host.assert_fails(LATEST, with(&clone, json!({"rev": "old"})), "not a fast-forward");
     host.assert_converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
     assert_eq!(host.sh("cd w; cat f; git status -sb; git show main:f"), "1\n## b...origin/old\n5");
 }
@@ -99,7 +99,7 @@ fn tags_and_commits_stay_fixed_while_shallow_clones_and_mirrors_follow() {
     host.assert_fails_unchanged(
         LATEST,
         with(&clone, json!({"https_user": "me"})),
-        "https_user needs a URL",
+        "https_user requires a repository URL",
     );
 }
 
@@ -124,9 +124,13 @@ fn config_states_and_execution_functions_work_on_a_clone() {
     host.assert_converges("git.cloned", clone.clone());
     host.assert_converges("git.cloned", with(&clone, json!({"branch": "old"})));
     let key = json!({"name": "a.b", "repo": "/w"});
-    host.assert_fails_unchanged("git.config_set", key.clone(), "it needs either value or multivar");
+    host.assert_fails_unchanged(
+        "git.config_set",
+        key.clone(),
+        "exactly one of value and multivar is required",
+    );
     host.assert_converges("git.config_set", with(&key, json!({"multivar": ["-1", "2"]})));
-    host.assert_fails_unchanged("git.config_unset", key.clone(), "has several values: set all");
+    host.assert_fails_unchanged("git.config_unset", key.clone(), "has several values: set 'all'");
     host.assert_converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
 
@@ -177,11 +181,11 @@ fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
         ("git init -b main w; echo mine >w/f".to_owned(), "would be overwritten"),
         (
             format!("git clone up w; cd w; echo mine >f; {COMMIT}; rm .git/index"),
-            "has no index, as after a killed clone",
+            "has no index file, probably because",
         ),
         (
             format!("git clone up w; cd w; git checkout --detach; echo mine >f; {COMMIT}"),
-            "would discard commits",
+            "would discard local commits",
         ),
     ] {
         host.sh(&work);
@@ -198,6 +202,6 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
     Sandbox::new("").assert_fails_unchanged(
         "git.latest",
         arguments,
-        "Salt has dropped the parameter force: choose",
+        "the parameter force is no longer supported, as in Salt; use",
     );
 }

@@ -83,18 +83,18 @@ fn invalid_arguments_and_sources_fail_before_anything_is_written() {
         (json!({"name": "f"}), "is not an absolute path. Usage: file.managed(name, source=None, "),
         (json!({"name": "/srv"}), "Specified target /srv is a directory"),
         (json!({"name": "/pipe", "contents": "x"}), "not a regular file"),
-        (json!({"mode": "rwx"}), "has to be a mode such as '0644'"),
+        (json!({"mode": "rwx"}), "must be an octal mode such as '0644'"),
         (json!({"contents": "x", "user": "no-such"}), "is not available: create it first"),
         (json!({"contents": "x", "source": "/f"}), "cannot be used together; remove one of them"),
         (json!({"contents": "", "allow_empty": false}), "would result in empty contents"),
         (json!({"contents_pillar": "no"}), "Pillar no does not exist"),
         (json!({"contents_grains": [{}]}), "must be a list of strings, but contains"),
-        (json!({"contents": "é", "encoding": "ascii"}), "The encoding has no 'é'"),
-        (json!({"contents": "x", "encoding": "morse"}), "is no known encoding"),
+        (json!({"contents": "é", "encoding": "ascii"}), "The character 'é' cannot be written"),
+        (json!({"contents": "x", "encoding": "morse"}), "unknown encoding"),
         (json!({"contents": "x", "template": "mako"}), "for argument template; use jinja"),
         (json!({"contents": "x", "template": "jinja", "context": "x"}), "must be formed as a dict"),
         (json!({"contents": "x", "check_cmd": "grep -c y"}), "check_cmd execution failed\n0"),
-        (json!({"attrs": "-R"}), "has an unknown flag"),
+        (json!({"attrs": "-R"}), "contains an unknown flag"),
         (json!({"source": "salt://no"}), "not found in saltenv 'base'"),
         (json!({"source": "salt://../f"}), "could lead outside the file root"),
         (json!({"source": "s3://a/b"}), "; use salt://, https://"),
@@ -139,7 +139,11 @@ fn serialize_merges_data_into_an_existing_file() {
     host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"b": 1}}})));
     host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
     assert_eq!(host.sh("cat f"), r#"{"a":{"b":1,"c":2}}"#);
-    host.assert_fails_unchanged("file.serialize", file, "it needs dataset or dataset_pillar");
+    host.assert_fails_unchanged(
+        "file.serialize",
+        file,
+        "either dataset or dataset_pillar is required",
+    );
 }
 
 #[test]

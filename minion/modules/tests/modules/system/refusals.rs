@@ -73,10 +73,14 @@ fn wrong_arguments_are_refused_with_the_usage() {
         (
             "file.keyvalue",
             json!({"name": "/a", "key": "a"}),
-            "it needs key and value, or key_values",
+            "either key and value, or key_values, is required",
         ),
-        ("file.line", json!({"name": "/a"}), "it needs a mode: ensure"),
-        ("file.line", json!({"name": "/a", "mode": "ensure"}), "the mode ensure needs content"),
+        ("file.line", json!({"name": "/a"}), "mode is required; set it to ensure"),
+        (
+            "file.line",
+            json!({"name": "/a", "mode": "ensure"}),
+            "content is required when mode is ensure",
+        ),
         ("gem.installed", json!({"name": "-g"}), "is not valid as name"),
         ("host.only", json!({"hostnames": "a"}), "has to be an IP address"),
         ("iptables.append", json!({"chain": "INPUT"}), "the rule is empty"),
