@@ -64,7 +64,9 @@ pub(super) fn set(host: &Host, args: &Args) -> CheckResult {
         }
         (None, Some(text)) => python::text(text).split(',').map(Into::into).collect(),
         _ => {
-            return Err(ArgumentError("exactly one of value and multivar is required".into()).into());
+            return Err(
+                ArgumentError("exactly one of value and multivar is required".into()).into()
+            );
         }
     };
 
