@@ -71,7 +71,7 @@ impl Planned {
 
         let mut add_line = |label: &str, content: String| {
             // Writing to a `String` cannot fail.
-            let _ = writeln!(out, "{:<16}{content}", format!("{label}:"));
+            let _ = writeln!(out, "{:<15} {content}", format!("{label}:"));
         };
         add_line("expected", scenario.hypothesis.clone());
 
@@ -208,7 +208,7 @@ impl Printable for DrillReportOutput {
         let mut out = format!("{}: {verdict}\n", style::paint(HEAD, &report.scenario.title));
         let mut add_line = |label: &str, text: &str| {
             // Writing to a `String` cannot fail.
-            let _ = writeln!(out, "  {:<26}{text}", format!("{label}:"));
+            let _ = writeln!(out, "  {:<25} {text}", format!("{label}:"));
         };
         if let Some(reason) = &report.aborted {
             add_line("aborted", reason);
