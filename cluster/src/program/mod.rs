@@ -1,18 +1,8 @@
 //! The subcommands of `saltern-master` and their exit codes: `init`, `join`, `run`, `drain`,
 //! `undrain`, `rejoin`, `restore`, `recover`, `root-key` and `check`.
 //!
-//! A command that fails prints one line to stderr. The exit codes follow sysexits.h:
-//!
-//! - 64: wrong usage
-//! - 65: corrupt data
-//! - 66: unreadable input
-//! - 69: no master is reachable
-//! - 70: internal error of the master
-//! - 71: operating system error
-//! - 74: disk error
-//! - 75: temporary failure, try again
-//! - 77: permission denied
-//! - 78: wrong configuration
+//! A command that fails prints one line to stderr. The exit codes follow sysexits.h, and
+//! [`EXIT_CODES`] lists them.
 
 mod capacity;
 mod check;
@@ -41,21 +31,43 @@ use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::terminal::prompt_secret;
 use saltern_store::StoreError;
+use saltern_wire::exit_code::{self, ExitCodes};
 use std::io::{BufRead, IsTerminal, Read};
 use std::os::unix::process::CommandExt;
 use std::process::ExitStatus;
 use zeroize::Zeroizing;
 
+/// The exit codes of `saltern-master`, for the help and the reference.
+pub const EXIT_CODES: ExitCodes = &[
+    (0, "Success, or the master was stopped or drained."),
+    (64, "The command line or the join token is invalid."),
+    (EXIT_CORRUPT, "The data directory or the backup is corrupt."),
+    (66, "An input, such as a file or the passphrase, cannot be read."),
+    (69, "No master is reachable."),
+    (70, "The master had an internal error."),
+    (71, "The operating system reported an error."),
+    (EXIT_DISK, "The disk is full, is read-only or has failed."),
+    (75, "The failure is temporary, for example because the data directory is in use. Try again."),
+    (77, "A token or the root key was rejected, or this master was removed from the cluster."),
+    (78, "The configuration is invalid, or does not match the data directory or this machine."),
+];
+
 /// The maximum length of a join token, in bytes. It is enough for the addresses of the largest
 /// possible cluster.
 const JOIN_TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
+/// The text that follows the options in `saltern-master --help`.
+const AFTER_HELP: &str = "\
+Examples:
+  saltern-master init --root-key /media/safe/saltern.root
+  saltern-master run
+
+Use `saltern` to run jobs and to manage a running cluster.";
+
 /// Set up, run and repair a master of a Saltern cluster
 #[derive(Debug, Parser)]
 #[command(name = "saltern-master", version, disable_help_subcommand = true)]
-#[command(after_help = "Examples:\n  saltern-master init --root-key /media/safe/saltern.root\n  \
-                        saltern-master run\n\n\
-                        Use `saltern` to run jobs and to manage a running cluster.")]
+#[command(after_help = format!("{AFTER_HELP}\n\n{}", exit_code::help_section(EXIT_CODES)))]
 pub struct Arguments {
     #[command(subcommand)]
     command: MasterCommand,

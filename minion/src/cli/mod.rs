@@ -1,14 +1,6 @@
 //! The command line of `saltern-minion`.
 //!
-//! The exit codes are:
-//! - 0: success.
-//! - 1: a function failed.
-//! - 64: the command line is invalid.
-//! - 70: the minion had an internal error.
-//! - 75: the host has no name yet.
-//! - 78: the configuration or the data directory is invalid.
-//!
-//! Every error is printed as one line on standard error.
+//! [`EXIT_CODES`] lists the exit codes. Every error is printed as one line on standard error.
 
 mod call;
 mod nested;
@@ -28,6 +20,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::{self, StopSignals};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
+use saltern_wire::exit_code::{self, ExitCodes};
 use saltern_wire::io::Io;
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -49,6 +42,16 @@ const EXIT_TEMPORARY: u8 = 75;
 
 /// The exit code for an invalid configuration (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIG: u8 = 78;
+
+/// The exit codes of `saltern-minion`, for the help and the reference.
+pub const EXIT_CODES: ExitCodes = &[
+    (0, "Success, or the minion was stopped."),
+    (1, "The function of `call` failed, or another error occurred."),
+    (EXIT_USAGE, "The command line is invalid."),
+    (EXIT_SOFTWARE, "The minion had an internal error."),
+    (EXIT_TEMPORARY, "The failure is temporary, for example because the host has no name yet. Try again."),
+    (EXIT_CONFIG, "The configuration or the data directory is invalid."),
+];
 
 /// The maximum number of threads for blocking functions. The threads exist only while they are
 /// needed, so an idle minion has none.
@@ -72,8 +75,8 @@ Examples:
 /// Run the Saltern minion, which executes jobs from the masters on this host
 #[derive(Debug, Parser)]
 #[command(name = "saltern-minion", version, args_conflicts_with_subcommands = true)]
-#[command(after_help = AFTER_HELP)]
-struct Cli {
+#[command(after_help = format!("{AFTER_HELP}\n\n{}", exit_code::help_section(EXIT_CODES)))]
+pub struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]

@@ -9,6 +9,7 @@ use saltern_minion::agent::StartError;
 use saltern_minion::config::keys::{MinionKeys, OneOrMany};
 use saltern_minion::config::{Flags, load};
 use saltern_pubsub::zmq::raise_descriptor_limit;
+use saltern_wire::exit_code::{self, ExitCodes};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +20,14 @@ const EXIT_SOFTWARE: u8 = 70;
 
 /// The exit code for a configuration error (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIG: u8 = 78;
+
+/// The exit codes of `saltern-swarm`, for the help and the reference.
+pub const EXIT_CODES: ExitCodes = &[
+    (0, "Success, or the swarm was stopped."),
+    (2, "The command line cannot be parsed."),
+    (EXIT_SOFTWARE, "The swarm failed while it was starting or running."),
+    (EXIT_CONFIG, "The options or the minion configuration are invalid."),
+];
 
 /// The number of threads on which a worker process runs its simulated minions.
 const WORKER_THREADS: usize = 2;
@@ -63,8 +72,8 @@ Example:
 
 /// Runs many minions on this machine, to test how much load the masters can handle.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "saltern-swarm", version, after_help = AFTER_HELP)]
-struct SwarmArgs {
+#[command(name = "saltern-swarm", version, after_help = format!("{AFTER_HELP}\n\n{}", exit_code::help_section(EXIT_CODES)))]
+pub struct SwarmArgs {
     /// Number of minions
     #[arg(long)]
     count: usize,

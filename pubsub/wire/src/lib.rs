@@ -55,6 +55,7 @@ pub mod crypto;
 pub mod enrolment;
 pub mod environment;
 pub mod event;
+pub mod exit_code;
 pub mod fanout;
 pub mod feature_level;
 pub mod fetch;

@@ -32,7 +32,7 @@ mod history;
 pub(crate) mod job;
 mod key;
 pub(crate) mod lookup;
-mod manual;
+pub mod manual;
 pub(crate) mod migration;
 mod mine;
 mod minion;
@@ -57,6 +57,7 @@ use crate::output::Screen;
 use clap::{CommandFactory, Parser, Subcommand};
 use saltern_client::ClientError;
 use saltern_wire::api::{ApiError, ApiErrorCode};
+use saltern_wire::exit_code::{self, ExitCodes};
 use saltern_wire::io::Entropy;
 use std::io;
 use std::sync::Arc;
@@ -82,22 +83,25 @@ pub const EXIT_INTERNAL: u8 = 70;
 /// The exit code when the reader of stdout has closed it. It equals a shell's code for SIGPIPE.
 pub const EXIT_PIPE: u8 = 141;
 
-const EXIT_CODES: &str =
-    "\
-Exit codes:
-  0   success
-  1   a minion failed, something was not found, or a change conflicts with the cluster's state
-  2   the target or selection matched nothing
-  3   some targeted minions did not return
-  64  invalid command line or request
-  65  the backup is damaged
-  66  an input file cannot be read
-  69  no master is reachable
-  70  internal error
-  74  the output cannot be written
-  75  no quorum, the master is busy, or the outcome is unknown; try again
-  77  permission denied
+/// The exit codes of `saltern` and of the Salt-compatible commands, for the help and the reference.
+pub const EXIT_CODES: ExitCodes = &[
+    (0, "Success."),
+    (1, "A minion or a check failed, or the object was not found or is in a conflicting state."),
+    (EXIT_NO_MATCH, "The target or selection matched nothing."),
+    (EXIT_MISSING, "Some of the targeted minions did not return."),
+    (EXIT_USAGE, "The command line or the request is invalid."),
+    (EXIT_DATA, "A backup or the audit log failed verification."),
+    (EXIT_INPUT, "An input file cannot be read."),
+    (EXIT_UNREACHABLE, "No master is reachable."),
+    (EXIT_INTERNAL, "A master had an internal error, or its response cannot be read."),
+    (71, "The operating system did not provide the resources that the program needs to start."),
+    (EXIT_OUTPUT, "The output cannot be written."),
+    (75, "There is no quorum, the master is busy, or the result of a write is unknown. Try again."),
+    (EXIT_DENIED, "Authentication failed, or you do not have permission."),
+];
 
+/// The examples at the end of `saltern --help`.
+const EXAMPLES: &str = "\
 Examples:
   saltern key accept 'web-*'
   saltern run '*' test.ping
@@ -111,7 +115,7 @@ Examples:
     version,
     about,
     propagate_version = true,
-    after_help = EXIT_CODES,
+    after_help = format!("{EXAMPLES}\n\n{}", exit_code::help_section(EXIT_CODES)),
     max_term_width = 110
 )]
 pub struct Cli {
