@@ -24,23 +24,31 @@ saltern_config_loader::keys! {
         section "Identity" {
             /// The name of this master. It must be unique in the cluster, and consist of 1 to 64
             /// characters of `a-z`, `0-9`, `.`, `_` and `-`.
-            #[key(Text, unset = "The host name, in lower case.", example = "m1")]
+            #[key(
+                Text,
+                unset = "The host name, in lower case.",
+                example = "m1",
+                change = NewMaster
+            )]
             id: Name,
 
             /// The region that this master is in. Minions prefer masters of their own region. A
             /// cluster survives the loss of a region if its voters are spread over three.
-            #[key(Text, default = "default", example = "eu")]
+            #[key(Text, default = "default", example = "eu", change = Rejoin)]
             region: Name,
 
             /// The zone that this master is in, such as a data centre. Minions prefer masters of
             /// their own zone to the other masters of their region.
-            #[key(Text, default = "default", example = "eu-1")]
+            #[key(Text, default = "default", example = "eu-1", change = Rejoin)]
             zone: Name,
         }
 
         section "Network" {
             /// The IP address that the master listens on. `0.0.0.0` and `::` stand for all
             /// addresses.
+            ///
+            /// If `advertise` is not set, a new `interface` also changes the advertised address,
+            /// which requires a rejoin.
             #[key(Text, default = "0.0.0.0", example = "192.0.2.1")]
             interface: Interface,
 
@@ -50,7 +58,8 @@ saltern_config_loader::keys! {
                 Text,
                 unset = "The value of `interface`, or the host name if `interface` is `0.0.0.0` \
                          or `::`.",
-                example = "m1.example.org"
+                example = "m1.example.org",
+                change = Rejoin
             )]
             advertise: Host,
 
@@ -59,24 +68,27 @@ saltern_config_loader::keys! {
             #[key(
                 Text,
                 unset = "The values of `advertise` and `mesh_port`.",
-                example = "relay.example.org:6510"
+                example = "relay.example.org:6510",
+                change = Rejoin
             )]
             mesh_advertise: HostAndPort,
 
             /// The TCP port on which the master broadcasts jobs to minions.
-            #[key(Integer, default = "4505")]
+            #[key(Integer, default = "4505", change = Rejoin)]
             publish_port: Port,
 
             /// The TCP port on which minions authenticate, fetch files and send their returns.
-            #[key(Integer, default = "4506")]
+            #[key(Integer, default = "4506", change = Rejoin)]
             ret_port: Port,
 
             /// The TCP port on which the master accepts connections from other masters.
-            #[key(Integer, default = "4510")]
+            ///
+            /// If `mesh_advertise` includes a port, a restart is enough to change this key.
+            #[key(Integer, default = "4510", change = Rejoin)]
             mesh_port: Port,
 
             /// The TCP port of the HTTPS API and the web UI.
-            #[key(Integer, default = "4511")]
+            #[key(Integer, default = "4511", change = Rejoin)]
             api_port: Port,
 
             /// The Unix socket on which the master serves the API to local users. Root and the
@@ -133,6 +145,8 @@ saltern_config_loader::keys! {
         section "Storage and backups" {
             /// The directory that holds the master's keys, its Raft log and its copy of the
             /// cluster's data.
+            ///
+            /// To change this key, stop the master and move the directory first.
             #[key(Path, default = "/var/lib/saltern/master")]
             data_dir: PathBuf,
 
@@ -168,32 +182,32 @@ saltern_config_loader::keys! {
             /// Whether the keys of new minions are accepted without an operator. Use it only for
             /// test clusters. This is a cluster setting, but `false` is applied at every start, and
             /// removing `auto_accept: true` turns the setting off.
-            #[key(Boolean, default = "false")]
+            #[key(Boolean, default = "false", change = ClusterSetting)]
             auto_accept: bool,
 
             /// How long minions may still accept a job that was submitted without `--ttl`, in
             /// milliseconds. This is a cluster setting.
-            #[key(Integer, default = "60000")]
+            #[key(Integer, default = "60000", change = ClusterSetting)]
             job_ttl_ms: u64,
 
             /// How long a job and its returns are kept after the job has ended, in seconds. This is
             /// a cluster setting.
-            #[key(Integer, default = "86400")]
+            #[key(Integer, default = "86400", change = ClusterSetting)]
             keep_jobs_seconds: u64,
 
             /// The time between two keepalives that a master sends to its minions, in milliseconds.
             /// This is a cluster setting.
-            #[key(Integer, default = "5000")]
+            #[key(Integer, default = "5000", change = ClusterSetting)]
             keepalive_interval_ms: u64,
 
             /// The region whose masters should hold the Raft leadership. This is a cluster setting.
-            #[key(Text, unset = "No region is preferred.", example = "eu")]
+            #[key(Text, unset = "No region is preferred.", example = "eu", change = ClusterSetting)]
             preferred_region: Name,
 
             /// The Raft timing, chosen by the distance between the masters: `lan`, `metro` or
             /// `geo`. With `auto`, the cluster chooses by the latency that it measures. This is a
             /// cluster setting.
-            #[key(Text, default = "auto", example = "geo")]
+            #[key(Text, default = "auto", example = "geo", change = ClusterSetting)]
             profile: ProfileChoice,
         }
 

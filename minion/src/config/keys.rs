@@ -17,6 +17,8 @@ saltern_config_loader::keys! {
     pub struct MinionKeys {
         section "Identity" {
             /// The id of this minion, by which operators accept and target it.
+            ///
+            /// After you change the id, the minion's key must be accepted under the new id.
             #[key(
                 Text,
                 unset = "The id that is saved in `data_dir`, or else the host name in lower case.",
@@ -130,6 +132,9 @@ saltern_config_loader::keys! {
         section "Jobs and storage" {
             /// The directory that holds the minion's key, its job journal and its unsent returns.
             /// The path must be absolute.
+            ///
+            /// To change this key, stop the minion and move the directory first. In an empty
+            /// directory, the minion creates a new key.
             #[key(Path, default = "/var/lib/saltern/minion")]
             data_dir: String,
 

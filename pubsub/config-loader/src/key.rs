@@ -46,6 +46,21 @@ pub struct Key {
     pub unset: Option<&'static str>,
     /// An example of a value, as YAML.
     pub example: Option<&'static str>,
+    /// What an operator must do for a new value to take effect.
+    pub change: Change,
+}
+
+/// The way in which a new value of a configuration key takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// The program uses the new value after a restart.
+    Restart,
+    /// The master writes the new value to the cluster setting of the same name when it restarts.
+    ClusterSetting,
+    /// The master list records the value, so the master must rejoin the cluster to change it.
+    Rejoin,
+    /// The data directory is bound to the value, so only a new master can have another one.
+    NewMaster,
 }
 
 /// The type of a configuration key's value, as an operator writes it.
@@ -73,8 +88,8 @@ pub enum ValueType {
 ///
 /// The doc comment of a key is its description in the reference, so write it for an operator. The
 /// `key` attribute gives the fields of [`Key`]: first the [`ValueType`], then either `default` or
-/// `unset`, then an optional `example`. The attribute only documents the default. The program
-/// applies it, and a test compares the two.
+/// `unset`, then an optional `example`, then `change` unless a restart is enough. The attribute
+/// only documents the default. The program applies it, and a test compares the two.
 ///
 /// ```text
 /// keys! {
@@ -93,6 +108,8 @@ pub enum ValueType {
 macro_rules! keys {
     (@optional) => { None };
     (@optional $text:literal) => { Some($text) };
+    (@change) => { $crate::Change::Restart };
+    (@change $change:ident) => { $crate::Change::$change };
 
     (
         $(#[$attribute:meta])*
@@ -104,6 +121,7 @@ macro_rules! keys {
                     $(, default = $default:literal)?
                     $(, unset = $unset:literal)?
                     $(, example = $example:literal)?
+                    $(, change = $change:ident)?
                 )]
                 $key:ident: $rust_type:ty,
             )*}
@@ -127,6 +145,7 @@ macro_rules! keys {
                             default: $crate::keys!(@optional $($default)?),
                             unset: $crate::keys!(@optional $($unset)?),
                             example: $crate::keys!(@optional $($example)?),
+                            change: $crate::keys!(@change $($change)?),
                         },
                     )*],
                 },

@@ -23,7 +23,7 @@ mod unknown;
 
 pub use error::{ConfigLoadError, TextValueError};
 pub use file::{FILE_BYTES_MAX, parse_file};
-pub use key::{Key, KeySet, Section, ValueType};
+pub use key::{Change, Key, KeySet, Section, ValueType};
 pub use schema::Schema;
 pub use text::{flag_name, read_flags};
 

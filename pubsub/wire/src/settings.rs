@@ -1,4 +1,7 @@
 //! The cluster's settings. They are replicated, so every master has the same values.
+//!
+//! The doc comment of each setting becomes its entry in `ops/docs/reference/settings.md`. Its last
+//! paragraph begins with "A change", and says when a new value takes effect.
 
 use crate::profile::{Profile, ProfileChoice};
 use schemars::JsonSchema;
@@ -14,79 +17,178 @@ pub type ConfiguredSettings = BTreeMap<String, crate::Value>;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// The time for which job results are retained after the job has ended, in seconds of cluster
-    /// time.
+    /// How long the cluster keeps a job and its returns after the job has ended, in seconds.
+    ///
+    /// A change takes effect immediately, also for jobs that have already ended. If you lower the
+    /// value, older jobs are deleted.
     pub keep_jobs_seconds: u64,
-    /// The time during which minions may accept a job if `--ttl` is not given, in milliseconds.
+
+    /// How long a minion can still accept a job that was submitted without `--ttl`, in
+    /// milliseconds. A minion that is offline for longer does not run the job.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
     pub job_ttl_ms: u64,
-    /// The maximum number of pending (unaccepted) minion keys.
+
+    /// The maximum number of minion keys that can wait to be accepted. At the limit, the masters
+    /// turn away further new minions until you accept, reject or delete some keys.
+    ///
+    /// A change applies to keys that are submitted afterwards.
     pub pending_keys_max: u32,
-    /// The time for which a pending minion key is retained, in seconds.
+
+    /// How long the cluster keeps a pending or denied minion key before it deletes the key, in
+    /// seconds.
+    ///
+    /// A change takes effect immediately, also for existing keys.
     pub pending_keys_seconds: u64,
-    /// The maximum number of jobs that may be open at the same time.
+
+    /// The maximum number of jobs that can be unfinished at the same time. At the limit, the
+    /// cluster rejects new jobs.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
     pub open_jobs_max: u32,
-    /// The maximum total size of one minion's return for one job, in bytes.
+
+    /// The maximum size of one minion's return for one job, in bytes. A larger return is not
+    /// stored.
+    ///
+    /// A change applies to returns that arrive afterwards.
     pub return_bytes_max: u64,
-    /// The interval between the keepalives that a master sends to its minions, in milliseconds.
+
+    /// The time between two keepalive messages from a master to its minions, in milliseconds. A
+    /// shorter interval lets minions notice a failed master sooner, but causes more traffic.
+    ///
+    /// A change takes effect with each master's next keepalive.
     pub keepalive_interval_ms: u64,
-    /// The time for which a master that has lost contact with the quorum still lets minions
-    /// connect, in seconds.
+
+    /// How long a master that has lost contact with the majority of the voters still lets minions
+    /// connect, in seconds. Such a master does not learn about keys that were deleted in the
+    /// meantime.
+    ///
+    /// A change takes effect immediately.
     pub auth_max_stale_seconds: u64,
-    /// Whether new minion keys are accepted without an operator. Intended for test environments.
+
+    /// Whether the cluster accepts the keys of new minions without an operator. Anyone who can
+    /// reach a master can then enrol a minion, so use this only in test clusters.
+    ///
+    /// A change applies to keys that are submitted afterwards.
     pub auto_accept: bool,
-    /// The maximum rate at which a master sends a snapshot to another master, in MiB per second. 0
-    /// means unlimited.
+
+    /// The maximum rate at which a master sends Raft snapshots, in MiB per second. A master
+    /// receives a Raft snapshot when it is too far behind to catch up from the log. 0 means
+    /// unlimited.
+    ///
+    /// A change takes effect immediately, also for running transfers.
     pub snapshot_mib_per_second: u64,
-    /// The Raft timing profile for the latency between the masters: `auto`, `lan`, `metro` or
-    /// `geo`.
+
+    /// The Raft heartbeat and election timeouts, chosen by the latency between the masters. With
+    /// `auto`, the cluster switches to slower timeouts when the measured latency requires them. A
+    /// profile that is too fast for the measured latency is rejected.
+    ///
+    /// A change takes effect after the masters have restarted with the new timeouts. They do so
+    /// automatically, one at a time.
     pub profile: ProfileChoice,
-    /// The timing profile in effect. It is derived from `profile` and cannot be set directly.
+
+    /// The profile whose timeouts are in effect. This setting is read-only.
+    ///
+    /// A change happens when you set `profile`, or when `profile: auto` selects other timeouts.
     pub timing: Profile,
-    /// The region that should hold the Raft leader. Empty for no preference.
+
+    /// The region in which the Raft leader should be. At least one master must be in that region.
+    /// The empty string means that no region is preferred.
+    ///
+    /// A change takes effect once a voter in that region has been healthy for
+    /// `preferred_region_seconds`.
     pub preferred_region: String,
-    /// The time for which a master in `preferred_region` must be healthy before leadership is
-    /// transferred to it, in seconds.
+
+    /// How long a voter in `preferred_region` must be healthy before the leader transfers the
+    /// leadership to it, in seconds. Values above 3600 are treated as 3600.
+    ///
+    /// A change takes effect immediately.
     pub preferred_region_seconds: u64,
-    /// Whether a voter that has been unreachable for `auto_replace_seconds` is replaced by an
-    /// up-to-date learner from the same region.
+
+    /// Whether the cluster replaces a voter that has been unreachable for `auto_replace_seconds`.
+    /// The replacement is an up-to-date learner (a master that does not vote) in the same region.
+    ///
+    /// A change takes effect immediately.
     pub auto_replace: bool,
-    /// The time for which a voter must be unreachable before it is replaced, in seconds on the
-    /// leader's own clock.
+
+    /// How long a voter must be unreachable before `auto_replace` replaces it, in seconds.
+    ///
+    /// A change takes effect immediately.
     pub auto_replace_seconds: u64,
-    /// The minimum number of voters that must be reachable after an automatic replacement. With
-    /// fewer, only an operator can replace a master.
+
+    /// The minimum number of voters that must be reachable after `auto_replace` has replaced a
+    /// voter. If there would be fewer, only an operator can replace the voter.
+    ///
+    /// A change takes effect immediately.
     pub min_voters: u32,
+
     /// The period over which a draining master asks its minions, one by one, to move to other
     /// masters, in milliseconds.
+    ///
+    /// A change applies to drains that begin afterwards.
     pub drain_spread_ms: u64,
-    /// The delay before a job is offered again to a minion that has not accepted it, in
-    /// milliseconds. The delay doubles with each further offer, up to three times.
+
+    /// How long a master waits before it sends a job again to a minion that has not accepted it, in
+    /// milliseconds. The delay doubles with each further attempt, up to three times. Values below
+    /// 200 are treated as 200.
+    ///
+    /// A change takes effect immediately.
     pub offer_again_ms: u64,
+
     /// The maximum number of minions per second that each master lets connect. With 0, each master
     /// uses its own measured capacity.
+    ///
+    /// A change takes effect immediately.
     pub attach_per_second: u32,
-    /// The maximum period over which the minions of a failed master spread their first attempts to
-    /// connect to other masters, in milliseconds. 0 disables the spreading, and minions cap the
-    /// value at 30 seconds. The masters handle any remaining overload by assigning time slots to
-    /// connecting minions.
+
+    /// The longest period over which the minions of a failed master spread their first attempts to
+    /// connect to other masters, in milliseconds. With 0, they all try at once. Minions treat
+    /// values above 30000 as 30000.
+    ///
+    /// A change takes effect with each master's next keepalive.
     pub reconnect_window_ms_max: u64,
-    /// The time for which a master must be healthy before the minions that prefer it move back to
-    /// it, in seconds.
+
+    /// How long a master must be healthy before the minions that prefer it move back to it, in
+    /// seconds.
+    ///
+    /// A change takes effect immediately.
     pub failback_seconds: u64,
-    /// The maximum number of minions per second that move back to one master.
+
+    /// The maximum number of minions per second that move back to one master. With 0, no minions
+    /// move back.
+    ///
+    /// A change takes effect immediately.
     pub failback_per_second: u32,
-    /// The time for which audit log entries are retained, in seconds of cluster time.
+
+    /// How long the cluster keeps the entries of the audit log, in seconds.
+    ///
+    /// A change takes effect immediately, also for existing entries. If you lower the value, older
+    /// entries are deleted.
     pub audit_keep_seconds: u64,
+
     /// The maximum number of API requests per second that a master serves for each token and for
     /// each client address. 0 means unlimited. The limit does not apply to the master's Unix
     /// socket.
+    ///
+    /// A change takes effect immediately.
     pub api_requests_per_second: u32,
-    /// Whether admins may run drills, which deliberately inject faults for a limited time.
+
+    /// Whether admins are allowed to run drills with `saltern drill run`. A drill deliberately
+    /// injects faults into the cluster for a limited time.
+    ///
+    /// A change takes effect immediately.
     pub drills_allowed: bool,
-    /// The value of the most recent test write (canary) made by a drill. It has no other effect.
+
+    /// A number that drills overwrite to test whether the cluster accepts writes. You do not need
+    /// to set it.
+    ///
+    /// A change has no effect on the cluster.
     pub drill_canary: u64,
-    /// The maximum number of bytes that each minion may store on a master with `cp.push`. 0
+
+    /// The maximum number of bytes that each minion can store on a master with `cp.push`. 0
     /// disables `cp.push`.
+    ///
+    /// A change applies to uploads that begin afterwards.
     pub file_recv_bytes_max: u64,
 }
 
