@@ -148,7 +148,7 @@ pub struct Batch {
     /// The number of minions that may run the job at the same time.
     pub size: BatchSize,
     /// The time that a slot stays empty after its minion has finished, in milliseconds. At most one
-    /// day ([`WAIT_MS_MAX`]).
+    /// day.
     #[serde(default)]
     pub wait_ms: u64,
     /// Whether the batch stops as soon as one minion fails.
@@ -162,15 +162,14 @@ pub struct BatchPolicy {
     /// The number of minions that may run the job at the same time.
     pub size: BatchSize,
     /// The time that a slot stays empty after its minion has finished, in milliseconds. At most one
-    /// day ([`WAIT_MS_MAX`]).
+    /// day.
     #[serde(default)]
     pub wait_ms: u64,
     /// Whether the batch stops as soon as one minion fails.
     #[serde(default)]
     pub failhard: bool,
     /// The time that a slot stays reserved for a minion that has not accepted the job yet, in
-    /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds
-    /// ([`OFFER_CUTOFF_MS`]).
+    /// milliseconds (at least 1). The job is no longer offered during the last 10 seconds.
     #[serde(rename = "turn_ms")]
     pub slot_timeout_ms: u64,
 }

@@ -40,15 +40,21 @@ const AUDIT_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Filters and paging for the audit log.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct AuditQuery {
+    /// The maximum number of entries to return, from 1 to 1000. The default is 100.
     limit: Option<usize>,
+    /// Only entries with a lower sequence number. This cannot be combined with `after`.
     before: Option<u64>,
+    /// Only entries with a higher sequence number. This cannot be combined with `before`.
     after: Option<u64>,
+    /// Only actions of the user or token with this name.
     actor: Option<String>,
+    /// Only actions whose name matches this glob.
     action: Option<String>,
     /// Only actions that were received by the master with this numeric id.
     via: Option<u64>,
     /// Only actions that are at most this old, in milliseconds.
     within_ms: Option<u64>,
+    /// Whether to return only actions that were not carried out.
     #[serde(default)]
     refused: bool,
 }

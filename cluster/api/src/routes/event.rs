@@ -31,6 +31,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// `Last-Event-ID` header.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct Begin {
+    /// The id of the event after which the stream starts. The header `last-event-id` overrides it.
     from: Option<String>,
 }
 

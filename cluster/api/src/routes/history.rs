@@ -17,6 +17,7 @@ use std::sync::Arc;
 /// Selects the minion whose history of the job is returned.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct HistoryQuery {
+    /// The id of the minion.
     pub(crate) minion: MinionId,
 }
 

@@ -56,22 +56,29 @@ const JID_TO_OPEN_MAX: std::time::Duration = std::time::Duration::from_secs(600)
 /// Filters and paging for the list of jobs.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 pub struct JobListQuery {
+    /// The maximum number of jobs to return, from 1 to 1000. The default is 100.
     pub(crate) limit: Option<usize>,
+    /// Only jobs that are older than the job with this id. Use it to get the next page.
     pub(crate) before: Option<JobId>,
+    /// Whether to return only jobs that have not ended.
     #[serde(default)]
     pub(crate) active: bool,
     /// Only jobs that target a minion whose id matches this glob.
     pub(crate) minion: Option<String>,
     /// Only jobs whose function matches this glob.
     pub(crate) function: Option<String>,
+    /// Only jobs that the user or token with this name submitted.
     pub(crate) user: Option<String>,
+    /// Only jobs that were submitted at or after this time.
     pub(crate) since: Option<LogicalTime>,
+    /// Only jobs that were submitted at or before this time.
     pub(crate) until: Option<LogicalTime>,
 }
 
 /// Selects a page of a job's returns.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct ReturnsQuery {
+    /// Where the page of returns starts. Pass the `next` value of the previous response.
     after: Option<Ordinal>,
 }
 

@@ -21,9 +21,12 @@ const MINE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Selects mine data by target and function.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub struct MineQuery {
+    /// The type of the target expression.
     #[serde(default)]
     pub(crate) kind: TargetKind,
+    /// The target expression that selects the minions.
     pub(crate) target: String,
+    /// The name of the mine function.
     pub(crate) function: String,
 }
 

@@ -53,6 +53,8 @@ mod table;
 pub mod token;
 mod warnings;
 
+pub use table::openapi_document;
+
 use crate::http::request_context::{
     self, DeadlineState, RequestContext, current_request, enforce_deadline,
 };

@@ -124,9 +124,13 @@ impl Route {
             } else {
                 operation.schemas.subschema_for::<String>()
             };
-            operation
-                .parameters
-                .push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
+            operation.parameters.push(json!({
+                "name": name,
+                "in": "path",
+                "description": describe_path_parameter(self.path),
+                "required": true,
+                "schema": schema,
+            }));
         }
 
         // In OpenAPI, an empty `security` list means that no authentication is needed.
@@ -154,6 +158,20 @@ impl Route {
         (self.describe)(&mut operation);
         operation.fields["parameters"] = operation.parameters.into();
         operation.fields
+    }
+}
+
+/// Returns the description of the parameter in `path`. It names an item of the collection with
+/// which the path begins. The text is empty for an unknown collection, which fails a test.
+fn describe_path_parameter(path: &str) -> &'static str {
+    match path.split('/').nth(2) {
+        Some("config") => "The name of the cluster setting.",
+        Some("drills") => "The name of the drill report.",
+        Some("enrolments") => "The id of the enrolment token or of the allowed grain value.",
+        Some("jobs") => "The id of the job.",
+        Some("minions") => "The id of the minion.",
+        Some("tokens") => "The id or the name of the token.",
+        Some(_) | None => "",
     }
 }
 

@@ -202,9 +202,14 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// Builds the OpenAPI document of the whole API.
+pub fn openapi_document() -> Value {
+    super::openapi::document(&routes())
+}
+
 /// Handles `GET /v1/openapi.json`: returns the OpenAPI document, which is generated on first use.
 async fn openapi() -> Json<&'static Value> {
-    static DOCUMENT: LazyLock<Value> = LazyLock::new(|| super::openapi::document(&routes()));
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi_document);
     Json(&DOCUMENT)
 }
 

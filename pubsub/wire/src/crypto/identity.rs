@@ -203,14 +203,15 @@ pub trait Statement: Encoded {
     const CONTEXT: &'static str;
 }
 
-/// An encoded value with a signature that has not been checked yet. [`Signed::verify`] checks the
-/// signature and returns the value.
+/// An encoded value with a signature that has not been checked yet.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(bound = "")]
 pub struct Signed<T> {
+    /// The encoded value.
     #[serde(with = "serde_bytes")]
     #[schemars(with = "Vec<u8>")]
     body: Vec<u8>,
+    /// The signature of the encoded value.
     signature: Signature,
     #[serde(skip)]
     value_type: PhantomData<fn() -> T>,
