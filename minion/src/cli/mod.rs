@@ -49,7 +49,10 @@ pub const EXIT_CODES: ExitCodes = &[
     (1, "The function of `call` failed, or another error occurred."),
     (EXIT_USAGE, "The command line is invalid."),
     (EXIT_SOFTWARE, "The minion had an internal error."),
-    (EXIT_TEMPORARY, "The failure is temporary, for example because the host has no name yet. Try again."),
+    (
+        EXIT_TEMPORARY,
+        "The failure is temporary, for example because the host has no name yet. Try again.",
+    ),
     (EXIT_CONFIG, "The configuration or the data directory is invalid."),
 ];
 

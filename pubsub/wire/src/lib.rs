@@ -55,6 +55,7 @@ pub mod crypto;
 pub mod enrolment;
 pub mod environment;
 pub mod event;
+pub mod event_types;
 pub mod exit_code;
 pub mod fanout;
 pub mod feature_level;

@@ -15,6 +15,7 @@ use saltern_consensus::admission::budget::Reservation;
 use saltern_delivery::watch::{Cursor, event_id};
 use saltern_wire::LogIndex;
 use saltern_wire::api::{ApiErrorCode, EVENTS_KEEPALIVE_MS};
+use saltern_wire::event_types::is_documented;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -71,6 +72,7 @@ pub async fn events(
     let visible = api
         .watch
         .events(from)
+        .inspect(|event| debug_assert!(is_documented(event), "{event:?} is not in EVENT_TYPES"))
         .filter_map(move |event| std::future::ready(watcher.filter_event(event)));
 
     // Encode each event as a server-sent event (SSE), with an id if it has one.

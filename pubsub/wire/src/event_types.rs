@@ -1,0 +1,359 @@
+//! The description of every type of event on the cluster's event stream.
+//!
+//! `ops/docs/reference/events.md` is generated from [`EVENT_TYPES`], so write the texts for an
+//! operator. In debug builds, a master checks each event that it streams with [`is_documented`].
+
+use crate::event::Event;
+
+/// The description of one type of event.
+#[derive(Debug)]
+pub struct EventType {
+    /// The tag. A segment in angle brackets, such as `<jid>`, stands for any text.
+    pub tag: &'static str,
+    /// The tag of the corresponding event in Salt, or `None` if Salt has no such event.
+    pub salt_tag: Option<&'static str>,
+    /// Where the event comes from, which decides whether a client can miss it.
+    pub source: Source,
+    /// A text that says when the event is sent.
+    pub description: &'static str,
+    /// The fields of the event's `data`, except [`STAMP_FIELD`].
+    pub fields: &'static [Field],
+}
+
+/// The origin of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The event is derived from the Raft log, and is identical on all masters.
+    Log,
+    /// The master that serves the stream produces the event.
+    Master,
+}
+
+/// The name and the description of a field in an event's `data`.
+pub type Field = (&'static str, &'static str);
+
+/// The field in which most events repeat their time.
+pub const STAMP_FIELD: &str = "_stamp";
+
+const JID: Field = ("jid", "The id of the job.");
+const MINION: Field = ("id", "The id of the minion.");
+const FUNCTION: Field = ("fun", "The name of the function.");
+const SUBMITTER: Field = ("user", "The user or token that submitted the job.");
+const TRACE: Field = ("traceparent", "The job's W3C trace context, if it has one.");
+const NOTICE_KIND: Field = ("kind", "The last part of the tag.");
+const THIS_MASTER: Field = ("who", "The word `master` and the numeric id of the master.");
+const SUPPRESSED: Field =
+    ("suppressed", "The number of similar events that were left out since the last one, if any.");
+
+/// Every type of event that a master sends.
+pub const EVENT_TYPES: &[EventType] = &[
+    EventType {
+        tag: "salt/job/<jid>/new",
+        salt_tag: Some("salt/job/<jid>/new"),
+        source: Source::Log,
+        description: "A job was submitted.",
+        fields: &[
+            JID,
+            FUNCTION,
+            ("arg", "The positional arguments."),
+            ("kwarg", "The keyword arguments."),
+            ("tgt", "The target expression."),
+            ("tgt_type", "The type of the target, such as `glob`."),
+            ("minions", "The ids of the targeted minions."),
+            ("missing", "An empty list, for compatibility with Salt."),
+            SUBMITTER,
+            TRACE,
+        ],
+    },
+    EventType {
+        tag: "salt/job/<jid>/ret/<id>",
+        salt_tag: Some("salt/job/<jid>/ret/<id>"),
+        source: Source::Log,
+        description: "The cluster has stored a minion's return. If the job has already been \
+                      deleted, `fun`, `fun_args` and `user` are null.",
+        fields: &[
+            JID,
+            MINION,
+            FUNCTION,
+            ("fun_args", "The positional arguments."),
+            ("return", "The value that the function returned."),
+            ("success", "Whether the function succeeded."),
+            ("retcode", "The exit code of the function, which is 0 on success."),
+            ("interrupted", "Whether the minion crashed while it was running the job."),
+            ("master", "The numeric id of the master that received the return."),
+            SUBMITTER,
+            ("cmd", "Always `_return`, as in Salt."),
+            TRACE,
+        ],
+    },
+    EventType {
+        tag: "salt/job/<jid>/batch",
+        salt_tag: None,
+        source: Source::Log,
+        description: "More minions of a batch job got a slot, and can now run the job.",
+        fields: &[
+            JID,
+            ("minions", "The ids of the minions that got a slot."),
+            ("held", "The number of minions that still wait for a slot."),
+            ("running", "The number of minions that are running the job."),
+        ],
+    },
+    EventType {
+        tag: "salt/job/<jid>/paused",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A batch job was paused.",
+        fields: &[JID, ("user", "The user or token that paused the job, or null.")],
+    },
+    EventType {
+        tag: "salt/job/<jid>/resumed",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A paused batch job was resumed.",
+        fields: &[JID, ("user", "The user or token that resumed the job, or null.")],
+    },
+    EventType {
+        tag: "salt/job/<jid>/killed",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A job was killed.",
+        fields: &[JID, ("user", "The user or token that killed the job, or null.")],
+    },
+    EventType {
+        tag: "salt/job/<jid>/failhard",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A batch job with `failhard` was stopped, because a minion failed.",
+        fields: &[JID, ("user", "Null, because the cluster stopped the job.")],
+    },
+    EventType {
+        tag: "salt/job/<jid>/done",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A job has ended. Every targeted minion has returned or can no longer run \
+                      the job.",
+        fields: &[JID],
+    },
+    EventType {
+        tag: "salt/key",
+        salt_tag: Some("salt/key"),
+        source: Source::Log,
+        description: "A minion submitted a new key, or the state of a key changed. Salt reports \
+                      new keys under the tag `salt/auth`, which Saltern does not use.",
+        fields: &[
+            MINION,
+            (
+                "act",
+                "`pend`, `accept`, `reject` or `delete`. `denied` means that the id already has \
+                 another key. `cloned` means that two minion processes used the key at the same \
+                 time.",
+            ),
+            ("result", "`false` for a denied key, and otherwise `true`."),
+            ("finger", "The fingerprint of the key."),
+            ("user", "The user or token that last decided on the key, or null."),
+        ],
+    },
+    EventType {
+        tag: "salt/minion/<id>/start",
+        salt_tag: Some("salt/minion/<id>/start"),
+        source: Source::Master,
+        description: "A minion connected. The event is left out if more than 100 minions connect \
+                      at once. Use `salt/minion/connected` to see every minion.",
+        fields: &[
+            MINION,
+            ("data", "A sentence with the minion's id and the time."),
+            ("cmd", "Always `_minion_event`, as in Salt."),
+            ("pretag", "Always null, as in Salt."),
+        ],
+    },
+    EventType {
+        tag: "salt/minion/<id>/refresh",
+        salt_tag: Some("minion/refresh/<id>"),
+        source: Source::Log,
+        description: "The cluster has stored a minion's grains.",
+        fields: &[MINION],
+    },
+    EventType {
+        tag: "salt/minion/connected",
+        salt_tag: None,
+        source: Source::Master,
+        description: "Minions connected. One event lists at most 500 minions.",
+        fields: &[("minions", "A list with the `id` of each minion and the name of its `master`.")],
+    },
+    EventType {
+        tag: "salt/minion/disconnected",
+        salt_tag: None,
+        source: Source::Master,
+        description: "Minions disconnected. One event lists at most 500 minions.",
+        fields: &[(
+            "minions",
+            "A list with the `id` of each minion and the name of its former `master`.",
+        )],
+    },
+    EventType {
+        tag: "salt/minion/moved",
+        salt_tag: None,
+        source: Source::Master,
+        description: "Minions moved to another master. One event lists at most 500 minions.",
+        fields: &[(
+            "minions",
+            "A list with the `id` of each minion, and the names of its old master (`from`) \
+                 and its new master (`to`).",
+        )],
+    },
+    EventType {
+        tag: "salt/presence/change",
+        salt_tag: Some("salt/presence/change"),
+        source: Source::Master,
+        description: "Minions connected or disconnected. Minions that only moved to another \
+                      master are not listed.",
+        fields: &[
+            ("new", "The ids of the minions that connected."),
+            ("lost", "The ids of the minions that disconnected."),
+        ],
+    },
+    EventType {
+        tag: "salt/mine/<id>",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A minion updated its data in the mine.",
+        fields: &[
+            MINION,
+            ("functions", "The names of the mine functions whose values were stored."),
+        ],
+    },
+    EventType {
+        tag: "salt/fileserver/<tree>/update",
+        salt_tag: Some("salt/fileserver/<backend>/update"),
+        source: Source::Log,
+        description: "An environment of files or pillar changed or was removed.",
+        fields: &[
+            ("tree", "`files` or `pillar`."),
+            ("saltenv", "The name of the environment."),
+            (
+                "commit",
+                "The git commit of the current revision, or null if the environment was removed.",
+            ),
+        ],
+    },
+    EventType {
+        tag: "salt/master/<name>",
+        salt_tag: None,
+        source: Source::Log,
+        description: "The master list changed. One event is sent for every master in the list. \
+                      The same tag reports that a master has quarantined itself, which means that \
+                      it stopped serving because it cannot trust its data. That event is not in \
+                      the Raft log, and has only `id`, `name` and `quarantined`.",
+        fields: &[
+            ("id", "The numeric id of the master."),
+            ("name", "The name of the master."),
+            ("state", "`joining`, `active` or `draining`."),
+            ("region", "The region of the master."),
+            ("zone", "The zone of the master."),
+            ("master_list", "The generation and the version of the master list, as two numbers."),
+            ("quarantined", "The reason for the quarantine. Other events do not have this field."),
+        ],
+    },
+    EventType {
+        tag: "salt/config",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A cluster setting changed.",
+        fields: &[("settings", "All cluster settings, with their values after the change.")],
+    },
+    EventType {
+        tag: "salt/gap",
+        salt_tag: None,
+        source: Source::Master,
+        description: "The client asked for events from the Raft log that this master no longer \
+                      has. The stream continues after the gap.",
+        fields: &[
+            ("after", "The id of the last event before the gap."),
+            ("upto", "The last log index whose events are missing."),
+            ("remedy", "Advice on how to catch up."),
+        ],
+    },
+    EventType {
+        tag: "salt/lag",
+        salt_tag: None,
+        source: Source::Master,
+        description: "The client read too slowly, and missed events that are not in the Raft log.",
+        fields: &[("missed", "The number of missed messages.")],
+    },
+    EventType {
+        tag: "saltern/notice/quorum_lost",
+        salt_tag: None,
+        source: Source::Master,
+        description: "This master lost contact with the majority of the voters.",
+        fields: &[NOTICE_KIND, THIS_MASTER],
+    },
+    EventType {
+        tag: "saltern/notice/quorum_regained",
+        salt_tag: None,
+        source: Source::Master,
+        description: "This master is in contact with the majority of the voters again.",
+        fields: &[NOTICE_KIND, THIS_MASTER],
+    },
+    EventType {
+        tag: "saltern/notice/session_rate",
+        salt_tag: None,
+        source: Source::Master,
+        description: "This master is slowing down a minion that sends too many messages. The \
+                      event is sent at most once a minute for each minion.",
+        fields: &[NOTICE_KIND, ("who", "The id of the minion."), SUPPRESSED],
+    },
+    EventType {
+        tag: "saltern/notice/zmtp_proxy",
+        salt_tag: None,
+        source: Source::Master,
+        description: "This master refused or closed a connection on one of its ports for minions. \
+                      The event is sent at most once a minute for each address.",
+        fields: &[
+            NOTICE_KIND,
+            ("who", "The IP address of the peer."),
+            ("port", "The master's port."),
+            ("reason", "The limit or rule that the peer broke, such as `oversized`."),
+            ("count", "How often it happened."),
+            SUPPRESSED,
+        ],
+    },
+];
+
+/// Returns whether [`EVENT_TYPES`] describes the tag of `event` and every field of its data.
+pub fn is_documented(event: &Event) -> bool {
+    let Some(event_type) = EVENT_TYPES.iter().find(|known| tag_matches(known.tag, &event.tag))
+    else {
+        return false;
+    };
+
+    let mut names = event.data.as_object().into_iter().flat_map(|fields| fields.keys());
+    names.all(|name| name == STAMP_FIELD || event_type.fields.iter().any(|field| field.0 == name))
+}
+
+/// Returns whether `tag` matches `pattern`, in which a segment in angle brackets stands for any
+/// segment.
+pub fn tag_matches(pattern: &str, tag: &str) -> bool {
+    let mut segments = pattern.split('/').zip(tag.split('/'));
+    pattern.split('/').count() == tag.split('/').count()
+        && segments.all(|(expected, actual)| expected.starts_with('<') || expected == actual)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn an_event_with_an_unknown_tag_or_field_is_not_documented() {
+        for (tag, data, expected) in [
+            ("salt/job/1/done", json!({ "jid": "1", "_stamp": 0 }), true),
+            ("salt/job/1/done", json!({ "jid": "1", "colour": "red" }), false),
+            ("salt/job/1/done/twice", json!({}), false),
+        ] {
+            let event = json!({ "tag": tag, "revision": 1, "time": 0, "data": data });
+            let event: Event = serde_json::from_value(event).expect("an event");
+
+            assert_eq!(is_documented(&event), expected, "{event:?}");
+        }
+    }
+}
