@@ -16,6 +16,14 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a master's `/metrics` response, in bytes.
 const METRICS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The list of all metrics, relative to the repository. The reference page is generated from it.
+const METRIC_LIST: &str = "ops/deploy/prometheus/metrics.txt";
+
+const METRIC_LIST_HEADER: &str = "\
+# The type, name, labels and help text of every metric that a master exports at /metrics.
+# Generated from a running master by jepsen/tests/real/members/monitoring.rs. Do not edit.
+";
+
 /// The allowed metric labels. Each has a small set of values that is known in advance, so none is
 /// an id, a jid, a user or a path.
 const LABELS: [&str; 10] =
@@ -88,28 +96,22 @@ async fn metrics_are_named_by_the_conventions(
         );
     }
 
-    // Only the known labels may appear. A sample looks like `name{label="a",other="b"} 1`.
+    // Only the known labels may appear.
     for line in text.lines().filter(|line| !line.starts_with('#')) {
-        let Some((_, labels)) = line.split_once('{') else { continue };
-        let labels = labels.split_once('}').map_or(labels, |(labels, _)| labels);
-        for label in
-            labels.split("\",").filter_map(|pair| pair.split_once('=')).map(|(name, _)| name)
-        {
+        for label in label_names(line) {
             ensure!(LABELS.contains(&label), "{line}: {label} is not an allowed label");
         }
     }
 
     // The documented list has exactly the metrics that the master exposes.
-    let listed = include_str!("../../../../ops/deploy/prometheus/metrics.txt");
-    let listed: BTreeSet<&str> =
-        listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
-    let metrics: Vec<String> =
-        metrics.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
-    let exposed: BTreeSet<&str> = metrics.iter().map(String::as_str).collect();
+    let exposed = render_metric_list(&metrics, &text);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(METRIC_LIST);
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        std::fs::write(&path, &exposed)?;
+    }
     ensure!(
-        listed == exposed,
-        "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}",
-        metrics.join("\n")
+        std::fs::read_to_string(&path)? == exposed,
+        "{METRIC_LIST} is stale: run this test with UPDATE_GOLDENFILES=1"
     );
 
     eventually(async || {
@@ -120,6 +122,32 @@ async fn metrics_are_named_by_the_conventions(
         Ok(())
     })
     .await
+}
+
+/// Returns the names of the labels in a sample, which looks like `name{label="a",other="b"} 1`.
+fn label_names(sample: &str) -> impl Iterator<Item = &str> {
+    let labels = sample.split(['{', '}']).nth(1).unwrap_or_default();
+    labels.split("\",").filter_map(|pair| pair.split_once('=')).map(|(name, _)| name)
+}
+
+/// Returns the content of [`METRIC_LIST`]. `kinds` has the type of each metric by name, and
+/// `response` is a master's response to `/metrics`.
+fn render_metric_list(kinds: &BTreeMap<String, String>, response: &str) -> String {
+    let mut list = METRIC_LIST_HEADER.to_owned();
+    for (name, kind) in kinds {
+        // The lines of a metric reach from its help text to that of the next metric.
+        let prefix = format!("{} ", name.trim_end_matches("_total"));
+        let section = response.split("# HELP ").find_map(|section| section.strip_prefix(&prefix));
+        let mut lines = section.unwrap_or_default().lines();
+        let help = lines.next().unwrap_or_default();
+
+        // Every histogram has the label `le` for its buckets.
+        let mut labels: BTreeSet<&str> = lines.flat_map(label_names).collect();
+        labels.remove("le");
+
+        list += &format!("{kind} {name} {{{}}} {help}\n", Vec::from_iter(labels).join(","));
+    }
+    list
 }
 
 /// Polls `/metrics` until the metrics that appear late (peer latency and backup age) are present,
