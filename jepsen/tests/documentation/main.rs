@@ -4,5 +4,13 @@
 //! Each module renders one page or one group of pages. Its test fails if the committed page differs
 //! from the rendered text. To rewrite the pages, run these tests with `UPDATE_GOLDENFILES=1`.
 
+mod alerts;
+mod api;
+mod commands;
 mod configuration;
+mod events;
+mod exit_codes;
+mod markdown;
+mod metrics;
 mod page;
+mod settings;

@@ -26,7 +26,9 @@ pub fn write(commands: &[Command], dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Renders the manual page of one program, in the language of man(7).
-fn page(mut command: Command) -> io::Result<String> {
+///
+/// Fails if a section cannot be rendered.
+pub fn page(mut command: Command) -> io::Result<String> {
     command.build();
     let man = Man::new(command.clone())
         .title(command.get_name().to_uppercase())

@@ -16,7 +16,7 @@ use std::process::Command;
 const SUPPRESSED_TAG: &str = "custom-library-search-path";
 
 /// The paths that must exist after installing the packages, each with its file mode.
-const INSTALLED_PATHS: [(&str, u32); 25] = [
+const INSTALLED_PATHS: [(&str, u32); 27] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
     ("usr/bin/saltern-minion", 0o755),
@@ -24,6 +24,8 @@ const INSTALLED_PATHS: [(&str, u32); 25] = [
     ("usr/share/zsh/vendor-completions/_saltern", 0o644),
     ("usr/share/fish/vendor_completions.d/saltern.fish", 0o644),
     ("usr/share/man/man1/saltern.1.gz", 0o644),
+    ("usr/share/man/man1/saltern-master.1.gz", 0o644),
+    ("usr/share/man/man1/saltern-minion.1.gz", 0o644),
     ("usr/share/man/man1/saltern-salt-key.1.gz", 0o644),
     ("usr/share/doc/saltern/differences-from-salt.md", 0o644),
     ("usr/share/doc/saltern/copyright", 0o644),

@@ -1,0 +1,116 @@
+//! Generates `ops/docs/reference/events.md` from the descriptions of the event types, and compares
+//! those with the tags in the code that builds events.
+
+use crate::markdown::{anchor, begin_page, sentence, table};
+use crate::page;
+use regex::Regex;
+use saltern_wire::event_types::{EVENT_TYPES, EventType, Source, tag_matches};
+
+/// The source code that builds events.
+const EMITTERS: [&str; 3] = [
+    include_str!("../../../cluster/delivery/src/watch/events.rs"),
+    include_str!("../../../cluster/delivery/src/watch/presence.rs"),
+    include_str!("../../../cluster/consensus/src/admission/rejections.rs"),
+];
+
+const INTRODUCTION: &str = r#"
+The masters publish an event when something happens in the cluster. You can follow the events with
+[`saltern event watch`](commands/saltern/event.md), with `salt-run state.event`, or with
+[`GET /v1/events`](api.md#get-v1events). This example waits for a new minion to submit its key:
+
+```console
+$ saltern event watch --tag salt/key --count 1 -o json
+{
+    "tag": "salt/key",
+    "revision": 7,
+    "position": 0,
+    "time": 1798281368311276,
+    "data": {
+        "id": "web-1",
+        "act": "pend",
+        "result": true,
+        "finger": "d7838687d19e93fd7581a3f37964dd0b1e8bf7af39ee31886afe254fa06a10db",
+        "user": null,
+        "_stamp": 1798281368311276
+    }
+}
+```
+
+`tag` is the type of the event, and `data` holds the fields that this page lists. `time` is in
+microseconds since 1970. Most events repeat it in `data` as `_stamp`.
+
+An event has one of two sources:
+
+- **The Raft log.** Every master sends these events in the same order. `revision` is the log index,
+  and `position` counts the events of that log entry. Together they are the id of the event, such as
+  `7.0`. Pass an id to `--from` to resume after that event, on any master.
+- **The master** that you are connected to. These events are not stored, so you miss those that
+  happen while you are disconnected.
+
+If your token is restricted to some minions, you do not receive events about other minions.
+"#;
+
+fn source(event: &EventType) -> &'static str {
+    match event.source {
+        Source::Log => "Raft log",
+        Source::Master => "master",
+    }
+}
+
+fn salt_tag(event: &EventType) -> String {
+    match event.salt_tag {
+        Some(tag) if tag == event.tag => "the same".into(),
+        Some(tag) => format!("`{tag}`"),
+        None => "none".into(),
+    }
+}
+
+#[test]
+fn the_event_reference_is_up_to_date() {
+    let overview = EVENT_TYPES.iter().map(|event| {
+        let link = format!("[`{}`]({})", event.tag, anchor(event.tag));
+        [link, source(event).to_owned(), salt_tag(event)]
+    });
+    let mut text = begin_page("Events", INTRODUCTION.trim_start());
+    text += &table(["Tag", "Source", "Tag in Salt"], overview);
+
+    for event in EVENT_TYPES {
+        let fields = event.fields.iter().map(|(name, text)| [format!("`{name}`"), sentence(text)]);
+        text += &format!("\n## `{}`\n\n{}\n", event.tag, sentence(event.description));
+        text += &table(["Field", "Description"], fields);
+    }
+
+    page::assert_up_to_date("reference/events.md", &text);
+}
+
+#[test]
+fn every_event_and_field_has_a_description() {
+    for event in EVENT_TYPES {
+        assert!(event.description.ends_with('.'), "describe {}", event.tag);
+        for (name, description) in event.fields {
+            assert!(description.ends_with('.'), "describe `{name}` of {}", event.tag);
+        }
+    }
+}
+
+#[test]
+fn the_documented_tags_are_those_in_the_code() {
+    // Turn a format string such as `salt/job/{jid}/new` into the pattern `salt/job/<jid>/new`.
+    let literal = Regex::new(r#""(salt(?:ern)?/[^"]+)""#).expect("a valid pattern");
+    let mut patterns = Vec::new();
+    for source in EMITTERS {
+        let product_code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or(source);
+        for found in literal.captures_iter(product_code) {
+            patterns.push(found[1].replace('{', "<").replace('}', ">"));
+        }
+    }
+
+    for pattern in &patterns {
+        let is_documented = EVENT_TYPES.iter().any(|event| tag_matches(pattern, event.tag));
+        assert!(is_documented, "add {pattern} to EVENT_TYPES");
+    }
+    for event in EVENT_TYPES {
+        let is_sent = patterns.iter().any(|pattern| tag_matches(pattern, event.tag));
+        assert!(is_sent, "no code sends {}", event.tag);
+    }
+}

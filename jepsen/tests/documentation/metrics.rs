@@ -1,0 +1,64 @@
+//! Generates `ops/docs/reference/metrics.md` from `ops/deploy/prometheus/metrics.txt`.
+//!
+//! Only a running master has a registry of metrics. The test in
+//! `jepsen/tests/real/members/monitoring.rs` starts one, and keeps that file equal to its metrics.
+
+use crate::markdown::{begin_page, code_list, sentence, table};
+use crate::page;
+use std::collections::BTreeSet;
+
+/// The name and the meaning of each label.
+const LABELS: [(&str, &str); 9] = [
+    ("class", "The class of the HTTP status: `2xx`, `4xx`, `5xx` or `other`."),
+    ("database", "One of the master's two databases: `log` (the Raft log) or `state`."),
+    ("event", "What happened to a connection, or to a minion that waits to connect."),
+    ("lane", "The queue through which a write enters the Raft log: `control` or `bulk`."),
+    ("peer", "The name of another master."),
+    ("queue", "The queue in which a request was waiting when its deadline passed."),
+    ("reason", "Why a request was rejected, or why a minion moved."),
+    ("tree", "`files` or `pillar`."),
+    ("version", "The version of Saltern."),
+];
+
+const INTRODUCTION: &str = "\
+Every master serves Prometheus metrics at `/metrics`, on its API port and on its Unix socket. Minions
+do not export metrics. To see the current values, run this as root on a master:
+
+```sh
+curl --silent --unix-socket /run/saltern/master.sock http://localhost/metrics
+```
+
+The values are those of the master that you ask, so scrape every master. Counters start at zero when
+the master starts. The backup metrics exist only on masters that have `backup_dir` set.
+
+[Monitor a cluster](../how-to/monitoring.md) explains how to set up Prometheus, and
+[Alerts](alerts.md) lists the alerting rules.
+";
+
+#[test]
+fn the_metrics_reference_is_up_to_date() {
+    let list = std::fs::read_to_string(page::docs_dir().join("../deploy/prometheus/metrics.txt"));
+    let list = list.expect("the list of metrics");
+
+    let mut rows = Vec::new();
+    let mut used_labels = BTreeSet::new();
+    for line in list.lines().filter(|line| !line.starts_with('#')) {
+        let [kind, name, labels, help] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+            panic!("{line:?} needs a type, a name, labels and a help text");
+        };
+        assert!(help.contains(char::is_alphabetic), "describe {name} where it is registered");
+
+        let labels: Vec<&str> = labels.trim_matches(['{', '}']).split_terminator(',').collect();
+        rows.push([format!("`{name}`"), kind.to_owned(), code_list(&labels), sentence(help)]);
+        used_labels.extend(labels);
+    }
+    assert_eq!(used_labels, BTreeSet::from(LABELS.map(|(name, _)| name)), "update LABELS");
+
+    let mut text = begin_page("Metrics", INTRODUCTION) + "\n## Metrics of a master\n";
+    text += &table(["Name", "Type", "Labels", "Description"], rows);
+    text += "\n## Labels\n";
+    text +=
+        &table(["Label", "Meaning"], LABELS.map(|(name, text)| [format!("`{name}`"), text.into()]));
+
+    page::assert_up_to_date("reference/metrics.md", &text);
+}
