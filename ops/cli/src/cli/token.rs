@@ -43,7 +43,12 @@ pub enum TokenCommand {
         #[arg(long, value_name = "TREE/GLOB")]
         push: Vec<String>,
         /// How long the token is valid, at most 366d
-        #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = super::duration::parse)]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            default_value = "30d",
+            value_parser = super::duration::parse
+        )]
         ttl: Duration,
     },
     /// List the API tokens, without their secrets

@@ -64,7 +64,9 @@ pub async fn kill_leader_during_burst(
     narrator.print_line("");
     narrator.print_line(&format!(
         // "The plan" is the state run that `states` has prepared.
-        "Next: {job_count} jobs on {} each, and the plan. The leader, {}, will be killed halfway through.", plural(minion_count, "minion"),
+        "Next: {job_count} jobs on {} each, and the plan. The leader, {}, will be killed halfway \
+         through.",
+        plural(minion_count, "minion"),
         cluster.fleet.masters[leader].name.as_str()
     ));
 

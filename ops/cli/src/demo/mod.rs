@@ -131,7 +131,9 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
                  again with fewer --minions"
             )
         }
-        _ = &mut interrupt => anyhow::bail!("the demo was interrupted; all of its processes have been stopped"),
+        _ = &mut interrupt => {
+            anyhow::bail!("the demo was interrupted; all of its processes have been stopped")
+        }
     };
 
     // Check that signing in to the web UI works, then print the report with the UI's address.

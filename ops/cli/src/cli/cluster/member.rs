@@ -71,8 +71,8 @@ pub(super) async fn remove(
 
     // The number 0 means that no master has this name.
     if master.0 == 0 {
-        let remedy = "if it has already been removed, list the changes made through it with `saltern audit \
-             --via NUMBER --since DURATION`";
+        let remedy = "if it has already been removed, list the changes made through it with \
+                      `saltern audit --via NUMBER --since DURATION`";
         return Err(CliError::Usage(format!("master {} not found; {remedy}", arguments.master)));
     }
 

@@ -95,7 +95,11 @@ pub struct LocalMeasurements {
 pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     let id = minion.id.as_str();
     if minion.cloned.is_some() {
-        return Some(Finding::error("minions", id, CLONED, remedy_for_clone(&minion.id)));
+        let remedy = format!(
+            "{}; see runbook/suspicious-minion.md in the documentation",
+            remedy_for_clone(&minion.id)
+        );
+        return Some(Finding::error("minions", id, CLONED, remedy));
     }
 
     let remedy = format!(
@@ -187,9 +191,9 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
     );
 
     if !status.quorum {
-        let remedy = "the cluster rejects writes until a majority of the voters is running; restart the \
-             failed masters, or run `saltern-master recover plan` if they are permanently lost; \
-             see runbook/quorum-lost.md in the documentation";
+        let remedy = "the cluster rejects writes until a majority of the voters is running; \
+                      restart the failed masters, or run `saltern-master recover plan` if they \
+                      are permanently lost; see runbook/quorum-lost.md in the documentation";
         return Finding::error("quorum", "cluster", text, remedy);
     }
 
@@ -247,8 +251,8 @@ fn judge_member(member: &MemberStatus) -> Finding {
 
     match member.lag {
         Some(lag) if lag > LAG_WARNING => {
-            let remedy = "the master catches up automatically; if the lag keeps growing, check its disk \
-                 and network";
+            let remedy = "the master catches up automatically; if the lag keeps growing, check \
+                          its disk and network";
             Finding::warning(
                 "members",
                 name,
@@ -662,8 +666,9 @@ fn judge_sync_latency(dir: &str, measured: &Result<(u64, u64), String>) -> Findi
                 latency(*p50, 2),
                 latency(*p99, 2)
             );
-            let remedy = "slow disk writes delay every change in the cluster; move the data directory to a \
-                 dedicated disk with power-loss protection, or reduce other load on this disk";
+            let remedy = "slow disk writes delay every change in the cluster; move the data \
+                          directory to a dedicated disk with power-loss protection, or reduce \
+                          other load on this disk";
             match *p99 {
                 0..SYNC_WARNING_US => Finding::ok("disk", here, text),
                 SYNC_WARNING_US..SYNC_ERROR_US => Finding::warning("disk", here, text, remedy),

@@ -305,7 +305,8 @@ mod tests {
         let output = style::strip_colors(&text(&report, Format::Nested));
         assert!(
             output.starts_with(
-                "moved 2 of 5 minions, 1 was already on that master, 2 could not be moved\n    m1 -> m2: 2\n"
+                "moved 2 of 5 minions, 1 was already on that master, 2 could not be moved\n    \
+                 m1 -> m2: 2\n"
             ),
             "{output}"
         );

@@ -35,7 +35,12 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
                   Press q to quit, r to refresh, and the arrow keys to scroll.")]
 pub struct TopArguments {
     /// The interval between refreshes
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = super::duration::parse)]
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "2s",
+        value_parser = super::duration::parse
+    )]
     every: Duration,
 }
 
