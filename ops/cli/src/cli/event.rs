@@ -158,7 +158,7 @@ impl EventWatcher {
                 let resume_point =
                     self.from.as_ref().map_or_else(String::new, |id| format!(" after event {id}"));
                 session.screen.warn(&format!(
-                    "the event stream from {server} was interrupted: {cause}; resuming on the \
+                    "cannot read more events from {server}: {cause}; resuming on the \
                      next master{resume_point}"
                 ))?;
                 session.client.skip_current_server();

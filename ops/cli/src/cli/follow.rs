@@ -180,7 +180,7 @@ impl JobFollower {
     /// master. Returns the event that reports this.
     fn handle_broken_stream(&mut self, cause: String, session: &mut Session) -> FollowEvent {
         let cause = format!(
-            "the job's event stream from {} was interrupted: {cause}; trying the \
+            "cannot follow the job on {}: {cause}; trying the \
                              next master",
             session.client.server()
         );
