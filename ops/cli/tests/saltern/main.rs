@@ -13,6 +13,7 @@ mod golden;
 mod highstate;
 mod keys;
 mod long;
+mod markdown;
 mod migration;
 mod operator;
 mod shell;

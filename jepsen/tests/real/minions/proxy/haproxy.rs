@@ -1,4 +1,4 @@
-//! Tests with Debian's HAProxy in front of the masters, using the configurations from the runbook.
+//! Tests with Debian's HAProxy in front of the masters, using the configurations from the documentation.
 //!
 //! Each master, each minion and the proxy has its own network namespace. The bridge drops all
 //! packets between the masters and the outside hosts. These include the test itself, which acts as
@@ -113,7 +113,7 @@ struct ProxiedCluster {
 }
 
 impl ProxiedCluster {
-    /// Starts the masters, and HAProxy with the runbook's configuration file `config`. That file
+    /// Starts the masters, and HAProxy with the documented configuration file `config`. That file
     /// must forward the API on `api_ports`.
     async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
@@ -313,9 +313,10 @@ fn create_network() -> anyhow::Result<Net> {
     Ok(net)
 }
 
-/// Starts HAProxy with a file of the runbook, in which only the masters' addresses are replaced.
+/// Starts HAProxy with a documented configuration, in which only the masters' addresses are
+/// replaced.
 fn start_haproxy(config: &str, dir: &Path) -> anyhow::Result<Process> {
-    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs/runbook").join(config);
+    let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ops/docs/how-to").join(config);
     let path = dir.join(config);
     std::fs::create_dir_all(dir)?;
     std::fs::write(&path, std::fs::read_to_string(shipped)?.replace("10.1.0.", "10.77.0."))?;

@@ -83,7 +83,7 @@ async fn operator_commands_work_on_a_real_cluster() -> anyhow::Result<()> {
     api_errors::check_error_messages(&env, &jid)?;
     check_salt_compatible_programs(&env)?;
     check_bundle_has_no_secrets(&env)?;
-    runbooks::check_runbook_commands(&env, &jid)?;
+    runbooks::check_runbook_commands(&env)?;
     check_job_history_of_offline_minion(&mut env)?;
     check_doctor_detects_dead_master(&mut env, &jid)?;
     runbooks::check_replacing_a_lost_master(&mut env)

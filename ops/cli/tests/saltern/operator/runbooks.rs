@@ -1,16 +1,18 @@
-//! Runs the commands of the runbooks in a shell, with the test cluster's names substituted.
+//! Runs the commands of the runbooks, and of the guides to operating masters, in a shell, with the
+//! test cluster's names substituted.
 //!
 //! Commands that need systemd or packages are skipped, and so are those that remove a member or the
 //! quorum. The exception is the procedure for replacing a lost master, which runs completely.
 //! `jepsen/tests/real/members/recovery.rs` and `membership.rs` cover the other procedures.
 
 use super::{OperatorCluster, POLLS_MAX, describe_output, pause_between_polls};
+use crate::markdown::shell_lines;
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
-const RUNNABLE_PREFIXES: [&str; 27] = [
+const RUNNABLE_PREFIXES: [&str; 26] = [
     "saltern cluster status",
     "saltern cluster forecast",
     "saltern cluster join-token",
@@ -27,7 +29,6 @@ const RUNNABLE_PREFIXES: [&str; 27] = [
     "saltern key delete",
     "saltern key accept web-1",
     "saltern job list",
-    "saltern job why",
     "saltern config get",
     "saltern config set",
     "saltern snapshot",
@@ -40,19 +41,31 @@ const RUNNABLE_PREFIXES: [&str; 27] = [
     "salt-run manage.status",
 ];
 
-/// The runbooks that must run first, in this order, because later ones need their results: a
-/// backup, and a cluster restored from it.
-const FIRST_PAGES: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
+/// The how-to guides whose commands are run in addition to those of the runbooks.
+const GUIDES: [&str; 5] = [
+    "backup.md",
+    "manage-masters.md",
+    "multi-region.md",
+    "nat-and-load-balancers.md",
+    "set-up-a-cluster.md",
+];
+
+/// The pages that must run first, in this order, because later ones need their results: a backup,
+/// and a data directory restored from it.
+const FIRST_PAGES: [&str; 2] = ["backup.md", "restore.md"];
 
 /// The runbook that must run last. It deletes a minion's key and enrols the minion again, after
 /// which earlier jobs no longer count it as a target.
 const LAST_PAGE: &str = "suspicious-minion.md";
 
-/// Returns the paths of all runbooks in the order in which the test runs them.
+/// Returns the paths of all runbooks and of the [`GUIDES`], in the order in which the test runs
+/// them.
 fn pages() -> anyhow::Result<Vec<PathBuf>> {
-    let runbooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook");
-    let entries = std::fs::read_dir(runbooks)?.collect::<Result<Vec<_>, _>>()?;
+    let site = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+    let entries = std::fs::read_dir(site.join("runbook"))?.collect::<Result<Vec<_>, _>>()?;
     let mut pages: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
+    pages.extend(GUIDES.map(|guide| site.join("how-to").join(guide)));
+
     pages.sort_by_key(|page| {
         let first =
             FIRST_PAGES.iter().position(|first| page.ends_with(first)).unwrap_or(FIRST_PAGES.len());
@@ -61,18 +74,13 @@ fn pages() -> anyhow::Result<Vec<PathBuf>> {
     Ok(pages)
 }
 
-/// Returns the lines of all `sh` code blocks in a Markdown page.
-fn shell_lines(text: &str) -> Vec<&str> {
-    let mut inside = false;
-    let mut lines = Vec::new();
-    for line in text.lines() {
-        if line.starts_with("```") {
-            inside = line == "```sh";
-        } else if inside {
-            lines.push(line);
-        }
-    }
-    lines
+/// Returns whether the test runs the command `line`.
+fn is_runnable(line: &str) -> bool {
+    // The fingerprint in a page belongs to no test minion, and a practice restore would occupy the
+    // data directory that the real restore needs.
+    let is_excluded = line.contains(" --fingerprint ") || line.contains(" --practice");
+
+    !is_excluded && RUNNABLE_PREFIXES.iter().any(|prefix| line.starts_with(prefix))
 }
 
 /// A shell that runs runbook commands against the test cluster.
@@ -81,24 +89,21 @@ struct RunbookShell<'a> {
     /// The directory that replaces the runbooks' backup directory and their offline storage for the
     /// root key.
     dir: PathBuf,
-    /// The id of an existing job, which replaces the runbooks' example jid.
-    jid: String,
 }
 
 impl<'a> RunbookShell<'a> {
-    fn new(env: &'a OperatorCluster, jid: &str) -> anyhow::Result<Self> {
+    fn new(env: &'a OperatorCluster) -> anyhow::Result<Self> {
         let dir = env.cluster.fleet.masters[0].dir.clone();
         let [_, root_key, _, passphrase] = env.cluster.fleet.root_key_arguments();
         std::fs::copy(root_key, dir.join("saltern.root"))?;
         std::fs::copy(passphrase, dir.join("passphrase"))?;
-        Ok(Self { cluster: env, dir, jid: jid.to_owned() })
+        Ok(Self { cluster: env, dir })
     }
 
-    /// Rewrites a runbook command for the test cluster by replacing its example names, jid and
-    /// paths.
+    /// Rewrites a runbook command for the test cluster by replacing its example names and paths.
     fn translate(&self, line: &str) -> String {
         let dir = self.dir.display().to_string();
-        let mut command = line.replace("20261123000630290107", &self.jid);
+        let mut command = line.to_owned();
         for (example, actual) in [
             ("m1", "master-1"),
             ("m2", "master-2"),
@@ -162,11 +167,11 @@ fn exited_acceptably(command: &str, code: Option<i32>) -> bool {
 
 /// Runs every runbook command that has one of the runnable prefixes, page by page. Each command is
 /// retried for a while, because it may have to wait for an earlier one, such as a minion's
-/// re-enrolment. `jid` is the id of an existing job.
+/// re-enrolment.
 ///
 /// Fails if a command never succeeds, or if suspiciously few commands were found.
-pub fn check_runbook_commands(env: &OperatorCluster, jid: &str) -> anyhow::Result<()> {
-    let shell = RunbookShell::new(env, jid)?;
+pub fn check_runbook_commands(env: &OperatorCluster) -> anyhow::Result<()> {
+    let shell = RunbookShell::new(env)?;
 
     // By default, draining a master spreads the moves of its minions to other masters over half a
     // minute. Shorten that.
@@ -184,10 +189,7 @@ pub fn check_runbook_commands(env: &OperatorCluster, jid: &str) -> anyhow::Resul
     let mut commands_run = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page)?;
-        for line in shell_lines(&text)
-            .into_iter()
-            .filter(|line| RUNNABLE_PREFIXES.iter().any(|prefix| line.starts_with(prefix)))
-        {
+        for (_, line) in shell_lines(&text).iter().filter(|(_, line)| is_runnable(line)) {
             let command = shell.translate(line);
             let mut output = shell.run(&command, &host_config)?;
             for _ in 0..POLLS_MAX {
@@ -212,15 +214,16 @@ pub fn check_runbook_commands(env: &OperatorCluster, jid: &str) -> anyhow::Resul
     Ok(())
 }
 
-/// Replaces master-3, which the caller has already killed, by following the section "Its machine is
-/// gone for ever" of `master-died.md`.
+/// Replaces master-3, which the caller has already killed, by following the section "Replace the
+/// master" of `master-died.md`.
 ///
 /// Fails if a step fails, or if the cluster does not regain its failure tolerance.
 pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
-    let (_, procedure) = text
-        .split_once("**Its machine is gone for ever.**")
+    let procedure = text
+        .split("\n## ")
+        .find(|section| section.starts_with("Replace the master\n"))
         .context("the runbook no longer has this section")?;
 
     // Simulate a new machine by giving the old one an empty data directory. Its configuration is
@@ -234,24 +237,28 @@ pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Resul
         .map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned()))
         .collect();
 
-    // Run the procedure. The test starts the master itself in place of `systemctl`, and each
-    // command's output replaces `TOKEN` in the next command.
-    let mut token = String::new();
+    // Run the procedure. The test starts the master itself in place of `systemctl`, and pipes the
+    // join token to the command at whose prompt an operator would paste it.
+    let mut previous_output = String::new();
     let mut steps = Vec::new();
-    for line in shell_lines(procedure) {
+    for (_, line) in &shell_lines(procedure) {
         if line.starts_with("systemctl") {
             env.cluster.fleet.start_master(2)?;
-            steps.push("started");
+            steps.push("started".to_owned());
             continue;
         }
 
-        let shell = RunbookShell::new(env, "")?;
-        let command = shell.translate(line).replace("TOKEN", &token);
+        let shell = RunbookShell::new(env)?;
+        let mut command = shell.translate(line);
+        if command == "saltern-master join" {
+            command = format!("echo {previous_output} | {command}");
+        }
+
         let output = shell.run(&command, &host_config)?;
         ensure!(output.status.success(), "{command}: {}", describe_output(&output));
 
-        token = String::from_utf8(output.stdout)?.trim().to_owned();
-        steps.push(line);
+        previous_output = String::from_utf8(output.stdout)?.trim().to_owned();
+        steps.push(command);
     }
 
     // The procedure has three commands, and then starts the master.
@@ -259,7 +266,7 @@ pub fn check_replacing_a_lost_master(env: &mut OperatorCluster) -> anyhow::Resul
 
     // According to the runbook, the repair is complete once the status shows a quorum and a failure
     // tolerance of 1.
-    let shell = RunbookShell::new(env, "")?;
+    let shell = RunbookShell::new(env)?;
     let mut status = shell.run("saltern cluster status", &[])?;
     for _ in 0..POLLS_MAX {
         if describe_output(&status).contains("quorum: yes\nfailure tolerance: 1") {

@@ -1,4 +1,4 @@
-//! Checks that the programs accept every command shown in the README, the guides, the runbooks and
+//! Checks that the programs accept every command shown in the README, the documentation site and
 //! the `--help` examples.
 //!
 //! Commands of `saltern` and the Salt-compatible programs are checked with their argument parsers.
@@ -6,11 +6,12 @@
 //! they recognize the arguments before it.
 
 use super::root;
+use crate::markdown::shell_lines;
 use clap::{CommandFactory, Parser};
 use saltern_cli::cli::Cli;
 use saltern_cli::compat;
 use saltern_lab::fleet::binaries::Binaries;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Returns whether `word` names one of Saltern's programs, including the Salt-compatible ones.
 fn is_saltern_program(word: &str) -> bool {
@@ -91,13 +92,13 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
         commands.last_mut().expect("one").push(word);
     }
 
-    // Drop the `VARIABLE=value` assignments in front of each command.
+    // Drop `sudo` and the `VARIABLE=value` assignments in front of each command.
     let is_assignment = |word: &String| {
         word.split_once('=')
             .is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
     };
     for words in &mut commands {
-        while words.first().is_some_and(is_assignment) {
+        while words.first().is_some_and(|word| word == "sudo" || is_assignment(word)) {
             words.remove(0);
         }
     }
@@ -106,40 +107,6 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
         .into_iter()
         .filter(|words| words.first().is_some_and(|word| is_saltern_program(word)))
         .collect()
-}
-
-/// Returns the lines of all `sh` code blocks in a Markdown document, each with its line number.
-/// Lines that end in a backslash are joined with the next, and here-documents are skipped.
-fn shell_lines(text: &str) -> Vec<(usize, String)> {
-    let mut lines: Vec<(usize, String)> = Vec::new();
-    let mut in_shell_block = false;
-    let mut in_heredoc = false;
-    let mut continues_previous = false;
-    for (number, line) in text.lines().enumerate() {
-        if line.starts_with("```") {
-            in_shell_block = line == "```sh";
-            continue;
-        }
-        if !in_shell_block {
-            continue;
-        }
-        if in_heredoc {
-            in_heredoc = line != "END";
-            continue;
-        }
-
-        in_heredoc = line.contains("<<END");
-        let (part, has_backslash) =
-            line.strip_suffix('\\').map_or((line, false), |part| (part, true));
-        match lines.last_mut() {
-            Some((_, last)) if continues_previous => last.push_str(part),
-            Some(_) | None => lines.push((number + 1, part.to_owned())),
-        }
-
-        continues_previous = has_backslash;
-    }
-
-    lines
 }
 
 /// Returns the error with which the program `words[0]` rejects the arguments after it, or `None` if
@@ -164,23 +131,33 @@ fn usage_error(words: &[String]) -> Option<String> {
     (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// Returns the paths of the documents whose commands are checked, including all runbooks.
+/// Returns the paths of the Markdown pages in `dir` and its subdirectories, in sorted order.
+fn pages_below(dir: &Path) -> Vec<PathBuf> {
+    let mut pages = Vec::new();
+    for entry in std::fs::read_dir(dir).expect("a directory of pages") {
+        let path = entry.expect("a directory entry").path();
+        if path.is_dir() {
+            pages.extend(pages_below(&path));
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            pages.push(path);
+        }
+    }
+
+    pages.sort();
+    pages
+}
+
+/// Returns the paths of the documents whose commands are checked: the README and the site's pages.
+///
+/// Design decisions are left out because they describe the past, and the command reference because
+/// it is generated from the parsers.
 fn documents() -> Vec<PathBuf> {
-    let mut documents = [
-        "README.md",
-        "ops/docs/tutorials/quickstart.md",
-        "ops/docs/reference/reference.md",
-        "ops/docs/how-to/publish-files.md",
-    ]
-    .map(|page| root().join(page))
-    .to_vec();
-    let pages = std::fs::read_dir(root().join("ops/docs/runbook"))
-        .expect("runbooks")
-        .flatten()
-        .map(|page| page.path());
-    documents
-        .extend(pages.filter(|page| page.extension().is_some_and(|extension| extension == "md")));
-    documents.sort();
+    let site = root().join("ops/docs");
+    let excluded = [site.join("adr"), site.join("reference/commands")];
+
+    let mut documents = pages_below(&site);
+    documents.retain(|page| !excluded.iter().any(|dir| page.starts_with(dir)));
+    documents.push(root().join("README.md"));
     documents
 }
 
@@ -190,7 +167,7 @@ fn every_command_in_the_documents_is_known() {
     let mut checked = 0;
     for document in documents() {
         let text = std::fs::read_to_string(&document).expect("a document");
-        let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let name = document.strip_prefix(root()).expect("a path in the repository").display();
         for (number, line) in shell_lines(&text) {
             for words in parse_commands(&line) {
                 checked += 1;
@@ -206,30 +183,29 @@ fn every_command_in_the_documents_is_known() {
 }
 
 #[test]
-fn every_runbook_is_indexed_and_has_commands_symptoms_and_an_end() {
+fn every_runbook_is_indexed_and_has_commands_and_the_standard_sections() {
     let index =
         std::fs::read_to_string(root().join("ops/docs/runbook/index.md")).expect("an index");
-    for document in documents()
-        .iter()
-        .filter(|document| document.parent().is_some_and(|dir| dir.ends_with("runbook")))
-    {
+    for document in pages_below(&root().join("ops/docs/runbook")) {
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(document).expect("a page");
+        let text = std::fs::read_to_string(&document).expect("a page");
         assert!(
             shell_lines(&text).iter().any(|(_, line)| !parse_commands(line).is_empty()),
             "{name} contains no Saltern command"
         );
-        if name == "README.md" {
+        if name == "index.md" {
             continue;
         }
 
         assert!(index.contains(&format!("({name})")), "{name} is not in the index");
-        if name != "tutorial.md" {
-            assert!(
-                text.contains("**Seen.**") && text.contains("**It is over**"),
-                "{name} lacks its symptoms or its closing condition"
-            );
-        }
+
+        // At least one remedy comes between the diagnosis and the verification.
+        let sections: Vec<&str> =
+            text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+        assert!(
+            matches!(sections[..], ["Symptoms", "Diagnose", _, .., "Verify", "Related pages"]),
+            "{name} does not have the sections of a runbook: {sections:?}"
+        );
     }
 }
 
@@ -287,6 +263,7 @@ fn shell_lines_are_split_into_commands_and_words() {
         ("saltern-master run -c m.yaml 2> log &", vec!["saltern-master|run|-c|m.yaml"]),
         ("saltern key list; echo \"exit $?\"", vec!["saltern|key|list"]),
         ("cd x && saltern key list && salt-key -L", vec!["saltern|key|list", "salt-key|-L"]),
+        ("sudo saltern doctor", vec!["saltern|doctor"]),
         ("systemctl start saltern-master", vec![]),
     ] {
         assert_eq!(read(line), expect, "{line}");
