@@ -30,7 +30,7 @@ fn flags(args: &Args) -> Result<String, ArgumentError> {
     let flags = args.text("args")?.unwrap_or_default().replace('-', "");
     if !flags.chars().all(|flag| "ahHklP".contains(flag)) {
         return Err(ArgumentError(format!(
-            "of the flags of df only a, h, H, k, l and P can be used, not {flags}"
+            "invalid df flags {flags:?}; use only a, h, H, k, l and P"
         )));
     }
     Ok(flags)
@@ -62,8 +62,12 @@ fn percent(host: &Host, args: &Args) -> FunctionResult {
         .map(|(mount, mut row)| (mount, row["capacity"].take()))
         .collect();
     let Some(mount) = args.text("args")? else { return Ok(all.into()) };
-    let unknown =
-        || FunctionError::Failed(format!("{mount} is no mount point: disk.usage lists them"));
+    let unknown = || {
+        FunctionError::Failed(format!(
+            "{mount} is not a mount point; run disk.usage to list the mount \
+                                 points"
+        ))
+    };
     Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())
 }
 

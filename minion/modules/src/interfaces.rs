@@ -21,7 +21,7 @@ pub fn interfaces() -> Vec<Interface> {
     let networks = match sysinfo::Networks::new_with_refreshed_list() {
         Ok(networks) => networks,
         Err(error) => {
-            tracing::warn!(%error, "the network interfaces cannot be read");
+            tracing::warn!(%error, "cannot read the network interfaces; reporting none");
             return Vec::new();
         }
     };

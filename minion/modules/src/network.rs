@@ -58,7 +58,9 @@ fn interfaces(_: &Context, _: &Args) -> FunctionResult {
 
 /// Parses an IPv4 network such as `10.0.0.0/8` into (network address, netmask).
 fn parse_cidr(text: &str) -> Result<(u32, u32), ArgumentError> {
-    let invalid = || ArgumentError(format!("cidr {text:?} is not a network; write 10.0.0.0/8"));
+    let invalid = || {
+        ArgumentError(format!("invalid cidr {text:?}; specify an IPv4 network such as 10.0.0.0/8"))
+    };
     let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
     let address: Ipv4Addr = address.parse().map_err(|_| invalid())?;
     let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix <= 32).ok_or_else(invalid)?;

@@ -104,7 +104,12 @@ fn matching_pids(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     let owner = args.text("user")?;
     let full = args.flag("full", false)?;
     if pattern.is_empty() {
-        return Err(ArgumentError("an empty pattern fits every process: name one".into()).into());
+        return Err(ArgumentError(
+            "an empty pattern would match every process; specify part of a \
+                                 process name"
+                .into(),
+        )
+        .into());
     }
 
     let source = if args.flag("pattern_is_regex", false)? {
@@ -113,7 +118,7 @@ fn matching_pids(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
         fancy_regex::escape(&pattern)
     };
 
-    let regex = fancy_regex::Regex::new(&source).map_err(cannot("read the pattern", &pattern))?;
+    let regex = fancy_regex::Regex::new(&source).map_err(cannot("parse the pattern", &pattern))?;
     pids(|process| {
         let text = if full { command(process).join(" ") } else { name(process) };
         process.pid().as_u32() != std::process::id()
@@ -152,8 +157,9 @@ fn pid(args: &Args) -> Result<u32, ArgumentError> {
 
 fn signal(args: &Args) -> Result<Signal, ArgumentError> {
     let number = args.integer("signal")?.unwrap_or(Signal::TERM.as_raw());
-    Signal::from_named_raw(number)
-        .ok_or_else(|| ArgumentError(format!("signal has to be from 1 to 31, not {number}")))
+    Signal::from_named_raw(number).ok_or_else(|| {
+        ArgumentError(format!("invalid signal {number}; specify a number from 1 to 31"))
+    })
 }
 
 /// Sends `signal` to process `pid`. Returns whether that process existed.
@@ -173,7 +179,7 @@ fn proc_info(host: &Host, args: &Args) -> FunctionResult {
     let system = processes()?;
     let not_found = || {
         FunctionError::Failed(format!(
-            "There is no process {pid}: ps.get_pid_list names those that run"
+            "process {pid} not found; run ps.get_pid_list to list the running processes"
         ))
     };
     let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(not_found)?;
@@ -190,7 +196,7 @@ fn proc_info(host: &Host, args: &Args) -> FunctionResult {
 
     if let Some(name) = attributes.iter().find(|name| info.get(name).is_none()) {
         return Err(ArgumentError(format!(
-            "a process has no attribute {name}: call without attrs to see all"
+            "invalid process attribute {name}; omit attrs to see all attributes"
         ))
         .into());
     }

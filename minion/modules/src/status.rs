@@ -20,7 +20,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn read(path: &str) -> Result<String, FunctionError> {
-    std::fs::read_to_string(path).map_err(|error| FunctionError::Failed(format!("{path}: {error}")))
+    std::fs::read_to_string(path)
+        .map_err(|error| FunctionError::Failed(format!("cannot read {path}: {error}")))
 }
 
 /// Implements `status.diskusage`: returns the total and available bytes for the given paths, or for
@@ -51,7 +52,11 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
             // Leave an inaccessible mount out of the overview. It is only an error if it was
             // requested.
             Err(_) if requested.is_empty() => {}
-            Err(error) => return Err(FunctionError::Failed(format!("{path}: {error}"))),
+            Err(error) => {
+                return Err(FunctionError::Failed(format!(
+                    "cannot read the disk usage of {path}: {error}"
+                )));
+            }
         }
     }
 
@@ -63,7 +68,9 @@ fn loadavg(_: &Context, _: &Args) -> FunctionResult {
     let loads: Vec<f64> =
         text.split_whitespace().take(3).filter_map(|load| load.parse().ok()).collect();
     let [one, five, fifteen] = loads[..] else {
-        return Err(FunctionError::Failed(format!("/proc/loadavg holds {text:?}")));
+        return Err(FunctionError::Failed(format!(
+            "cannot parse /proc/loadavg: unexpected content {text:?}"
+        )));
     };
     Ok(json!({"1-min": one, "5-min": five, "15-min": fifteen}).into())
 }
@@ -98,7 +105,7 @@ fn users() -> BTreeMap<String, String> {
 fn procs(_: &Context, _: &Args) -> FunctionResult {
     let users = users();
     let entries = std::fs::read_dir("/proc")
-        .map_err(|error| FunctionError::Failed(format!("/proc: {error}")))?;
+        .map_err(|error| FunctionError::Failed(format!("cannot read /proc: {error}")))?;
     let mut pids: Vec<u32> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok()).collect();
     pids.sort_unstable();
@@ -131,7 +138,9 @@ fn uptime(_: &Context, _: &Args) -> FunctionResult {
     let text = read("/proc/uptime")?;
     let seconds = text.split(['.', ' ']).next().and_then(|digits| digits.parse::<i64>().ok());
     let Some(seconds) = seconds else {
-        return Err(FunctionError::Failed(format!("/proc/uptime holds {text:?}")));
+        return Err(FunctionError::Failed(format!(
+            "cannot parse /proc/uptime: unexpected content {text:?}"
+        )));
     };
 
     let stat = read("/proc/stat")?;

@@ -58,7 +58,7 @@ impl Setting {
         let path = if is_path { name.clone() } else { swap_separators(&name) };
         if path.split('/').any(|part| matches!(part, "" | "..")) {
             return Err(ArgumentError(format!(
-                "{name} is no name of a kernel setting, as vm.swappiness is"
+                "invalid kernel setting name {name}; use a name such as vm.swappiness"
             )));
         }
 
@@ -82,7 +82,8 @@ impl Setting {
 
     fn unknown(&self) -> FunctionError {
         FunctionError::Failed(format!(
-            "The kernel has no setting {}: check the name, or load its module",
+            "kernel setting {} not found; check the name, or load the kernel module that provides \
+             it",
             self.name
         ))
     }

@@ -35,8 +35,9 @@ fn shutdown(host: &HostMut, args: &Args, flag: &str) -> FunctionResult {
 fn time(host: &Host, args: &Args, format: &str) -> FunctionResult {
     let Some(text) = args.text("utc_offset")? else { return format_time(&now(host)?, format) };
     let offset = strtime::parse("%z", &text).ok().and_then(|parsed| parsed.offset());
-    let offset = offset
-        .ok_or_else(|| ArgumentError(format!("utc_offset has to look like +0200, not {text}")))?;
+    let offset = offset.ok_or_else(|| {
+        ArgumentError(format!("invalid utc_offset {text}; use a form such as +0200 or -0530"))
+    })?;
     format_time(&now(host)?.with_time_zone(offset.to_time_zone()), format)
 }
 

@@ -58,7 +58,7 @@ pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
 /// Formats `time` with a strftime(3) `format`, as the result of an execution function.
 pub(crate) fn format_time(time: &Zoned, format: &str) -> FunctionResult {
     Ok(json!(
-        jiff::fmt::strtime::format(format, time).map_err(cannot("write the time as", format))?
+        jiff::fmt::strtime::format(format, time).map_err(cannot("format the time as", format))?
     )
     .into())
 }
@@ -128,7 +128,7 @@ fn has_zone(host: &Host, name: &str) -> Result<bool, FunctionError> {
 fn set_zone(host: &HostMut, zone: &str) -> Result<(), FunctionError> {
     if !host.read(zoneinfo_path(zone))?.is_some_and(|rules| rules.starts_with(b"TZif")) {
         return Err(FunctionError::Failed(format!(
-            "There is no time zone {zone}: see /usr/share/zoneinfo, or install tzdata"
+            "time zone {zone} not found in /usr/share/zoneinfo; check the name, or install tzdata"
         )));
     }
     if host.is_file("/etc/timezone") {
@@ -167,7 +167,7 @@ fn set_hwclock(host: &HostMut, args: &Args) -> FunctionResult {
             set_clock_local(host, clock == "localtime").map(|()| json!(true).into())
         }
         other => {
-            Err(ArgumentError(format!("clock has to be UTC or localtime, not {other}")).into())
+            Err(ArgumentError(format!("invalid clock {other}; specify UTC or localtime")).into())
         }
     }
 }

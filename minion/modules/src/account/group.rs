@@ -112,7 +112,7 @@ fn plan_update(host: &Host, group: &Group, args: &Args) -> Result<AccountUpdate,
     let deleted = names(args, "delusers")?;
     if let Some(user) = added.iter().find(|user| deleted.contains(user)) {
         return Err(ArgumentError(format!(
-            "{user} stands in both addusers and delusers: choose one"
+            "user {user} is listed in both addusers and delusers; remove it from one of them"
         ))
         .into());
     }

@@ -87,7 +87,8 @@ trait AccountEntry: Sized {
     fn existing(host: &Host, name: &str) -> Result<Self, FunctionError> {
         let missing = || {
             FunctionError::Failed(format!(
-                "'{name}' is not in the database {}: add it first",
+                "'{name}' not found in the {} database; check the name, or create the user or \
+                 group first",
                 Self::DATABASE
             ))
         };

@@ -167,7 +167,8 @@ pub(super) fn gecos(mut fields: [String; 5], args: &Args) -> Result<[String; 5],
         let Some(text) = args.line(name)? else { continue };
         if text.contains(':') || (text.contains(',') && name != "other") {
             return Err(ArgumentError(format!(
-                "{name} cannot hold a comma or a colon, as {text:?} does"
+                "invalid {name} {text:?}: colons and commas separate the fields of /etc/passwd; \
+                 remove them"
             )));
         }
         *field = text;
@@ -305,8 +306,8 @@ fn require_id_change_allowed(
         return Ok(());
     }
     Err(FunctionError::Failed(format!(
-        "Changing {id} ({old} -> {new}) not permitted: set allow_{id}_change to True. \
-         Files outside the home directory keep their owner"
+        "Changing {id} ({old} -> {new}) not permitted, set allow_{id}_change to True to force \
+         this change. Files outside the home directory will keep the old {id}"
     )))
 }
 

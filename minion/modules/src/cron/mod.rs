@@ -142,7 +142,9 @@ fn edit_crontab(host: &HostMut, args: &Args, edit: EditFn) -> FunctionResult {
 
     // Invalid UTF-8 was replaced when the crontab was read, so writing it back would corrupt it.
     if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(cannot("edit the crontab of", user)("it is no UTF-8; convert it with iconv"));
+        return Err(cannot("edit the crontab of", user)(
+            "it is not valid UTF-8; convert it with iconv",
+        ));
     }
 
     host.run(&crontab(host, &user).arg("-").stdin(table.text()))?.checked()?;

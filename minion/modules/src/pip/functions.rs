@@ -70,7 +70,8 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     };
     let not_found_error = || {
         FunctionError::Failed(format!(
-            "bin_env has to be an absolute path that exists, not {bin_env}"
+            "invalid bin_env {bin_env}; specify the absolute path of an existing virtual \
+             environment, pip or Python"
         ))
     };
 
@@ -100,7 +101,8 @@ fn read_only_pip(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
 
     if is_writable_by_others || owners.len() > 1 {
         return Err(FunctionError::Failed(format!(
-            "More than one user can put code into {bin_env}: ask its pip by cmd.run"
+            "cannot run pip from {bin_env} safely: more than one user can write to that path; fix \
+             its owners and modes, or run pip with cmd.run"
         )));
     }
 

@@ -67,7 +67,8 @@ impl Pip {
                     }
                     _ => {
                         return Err(ArgumentError(format!(
-                            "{path} is neither a pip, a Python nor an absolute path"
+                            "invalid bin_env {path}; specify a pip or Python executable, or the \
+                             absolute path of a virtual environment"
                         ))
                         .into());
                     }
@@ -128,7 +129,7 @@ impl Pip {
 
 /// Parses pip's JSON output.
 fn parse(output: &str) -> Result<Value, FunctionError> {
-    serde_json::from_str(output).map_err(cannot("read the answer of", "pip"))
+    serde_json::from_str(output).map_err(cannot("parse the output of", "pip"))
 }
 
 /// Collects the packages in the JSON array `list`. `name` and `version` are JSON pointers to those

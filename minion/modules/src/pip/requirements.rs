@@ -78,7 +78,7 @@ impl InstallRequest {
     ) -> Result<Self, ArgumentError> {
         for name in REMOVED_PARAMETERS.split(' ') {
             if args.non_empty(name).is_some() {
-                args.reject_keyword(name, "pip has dropped that option")?;
+                args.reject_keyword(name, "pip no longer has that option, so remove it")?;
             }
         }
 

@@ -30,7 +30,10 @@ pub(crate) const STATES: &[StateFunction] = &[StateFunction {
 fn managed(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
     if !name.starts_with('/') {
-        return Err(ArgumentError(format!("the environment {name} needs an absolute path")).into());
+        return Err(ArgumentError(format!(
+            "invalid virtual environment name {name}; specify an absolute path"
+        ))
+        .into());
     }
 
     let python = format!("{name}/bin/python");

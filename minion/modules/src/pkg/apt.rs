@@ -366,8 +366,8 @@ fn run_when_unlocked(
 
         if waited_s == timeout_s {
             return Err(FunctionError::Failed(format!(
-                "The package manager is still locked after {timeout_s} s ({lock_message}): \
-                 run again when that process has ended, or raise lock_timeout"
+                "timed out after {timeout_s} s waiting for the package manager's lock \
+                 ({lock_message}); try again when that process has exited, or raise lock_timeout"
             )));
         }
 

@@ -103,7 +103,8 @@ impl InstallPlan {
                 let is_virtual = after.provided.contains(&package.name)
                     && !after.installed.contains_key(&package.name);
                 let reason = if is_virtual {
-                    "(it is virtual: name its provider, or set resolve_capabilities)"
+                    "(it is a virtual package; specify a package that provides it, or set \
+                     resolve_capabilities)"
                 } else {
                     &altered
                 };
@@ -240,7 +241,8 @@ fn to_install_item(
             });
             let no_match = || {
                 FunctionError::Failed(format!(
-                    "No repository has {package}: the versions are {versions:?}"
+                    "no repository has a version that matches {package}; the available versions \
+                     are {versions:?}"
                 ))
             };
             Ok(InstallItem::Version(name.clone(), best.ok_or_else(no_match)?.clone()))

@@ -47,8 +47,8 @@ fn provider(host: &Host) -> Result<&'static dyn PackageProvider, FunctionError> 
         "RedHat" => Ok(&dnf::Dnf),
         "Arch" => Ok(&pacman::Pacman),
         other => Err(FunctionError::Failed(format!(
-            "There is no package provider for the os_family {other:?}, only for Debian, \
-             RedHat and Arch: use cmd.run"
+            "cannot manage packages on os_family {other:?}: only Debian, RedHat and Arch are \
+             supported; run the package manager with cmd.run"
         ))),
     }
 }

@@ -170,7 +170,8 @@ pub(super) trait PackageProvider {
     fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), FunctionError> {
         let names = names.join(", ");
         Err(FunctionError::Failed(format!(
-            "Only apt can hold packages: exclude {names} in the package manager's settings"
+            "cannot hold or release {names}: holds are supported only with apt; exclude packages \
+             in the package manager's own configuration instead"
         )))
     }
 }

@@ -93,7 +93,7 @@ impl fmt::Display for RequestedPackage {
 pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
     if name.starts_with('.') || ["-", ".deb", ".rpm"].iter().any(|end| name.ends_with(end)) {
         return Err(ArgumentError(format!(
-            "{name:?} is no name of a package: files belong into sources"
+            "invalid package name {name:?}; to install a package file, list it in sources"
         )));
     }
     checked_word("a package", name, ".+-_:@()")
@@ -109,8 +109,8 @@ fn parse_pkgs_item(item: &Value) -> Result<(String, String), ArgumentError> {
         }
         (_, Some((name, Value::String(version)))) => Ok((name.clone(), version.clone())),
         (_, Some((name, Value::Number(version)))) => Ok((name.clone(), version.to_string())),
-        _ => {
-            Err(ArgumentError(format!("an item of pkgs is a name or `name: version`, not {item}")))
-        }
+        _ => Err(ArgumentError(format!(
+            "invalid item {item} in pkgs; use a package name or `name: version`"
+        ))),
     }
 }

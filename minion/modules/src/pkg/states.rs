@@ -162,7 +162,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
 
 /// Checks the `pkg.latest` state, which refreshes the indexes to find the latest versions.
 fn latest(host: &Host, args: &Args) -> CheckResult {
-    args.reject_keyword("sources", "only a repository knows what is latest")?;
+    args.reject_keyword("sources", "use pkg.installed to install package files")?;
     let requested = RequestedPackage::read(host, args)?.into_iter();
     let requested: Vec<RequestedPackage> = requested
         .map(|package| RequestedPackage { version: VersionRequest::Latest, ..package })

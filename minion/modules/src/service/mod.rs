@@ -76,7 +76,9 @@ fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
         Ok(&systemd::Systemd)
     } else {
         Err(FunctionError::Failed(
-            "Neither systemd nor OpenRC runs this host: start the program with cmd.run".into(),
+            "cannot manage services: neither systemd nor OpenRC is running on this host; start or \
+             stop the program with cmd.run"
+                .into(),
         ))
     }
 }

@@ -65,7 +65,7 @@ pub(crate) const STATES: &[StateFunction] = &[
 /// or stop, and enable or disable the service as needed.
 fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
     // Reject invalid arguments during the check, before anything changes.
-    args.reject_keyword("enabled", "the parameter is called enable")?;
+    args.reject_keyword("enabled", "use enable instead")?;
     args.seconds("init_delay")?;
     let name = name(args)?;
     let enable = args.optional_flag("enable")?;
@@ -133,7 +133,7 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
         {
             let verb = if should_run { "start" } else { "die" };
             return Err(FunctionError::Failed(format!(
-                "Service {name} failed to {verb}: its log says why"
+                "Service {name} failed to {verb}; see its log for the cause"
             )));
         }
 
@@ -230,7 +230,7 @@ fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> CheckResult {
     let is_script = host.has_systemd()
         && host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
     let remedy = if is_script {
-        ": systemd reads a new init script with service.systemctl_reload"
+        "; run service.systemctl_reload so that systemd finds its init script"
     } else {
         ""
     };

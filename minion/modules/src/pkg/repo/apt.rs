@@ -31,7 +31,8 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     // early, because one invalid entry makes apt reject all its sources.
     if desired.dist.ends_with('/') != desired.comps.is_empty() {
         return Err(ArgumentError(format!(
-            "the suite {} needs either components or a / at its end",
+            "invalid apt repository: suite {} must either have components (such as main) or end \
+             in /, but not both",
             desired.dist
         ))
         .into());
@@ -121,7 +122,7 @@ fn manage_ppa(
     ppa: &str,
     enabled: bool,
 ) -> Result<RepoChange, FunctionError> {
-    args.reject_keyword("ppa_auth", "a private PPA is named by its deb line")?;
+    args.reject_keyword("ppa_auth", "for a private PPA, specify its full deb line as name")?;
     let is_active = read_source_files(host)?
         .iter()
         .flat_map(SourceFile::entries)
@@ -141,7 +142,7 @@ fn manage_ppa(
 ///
 /// Fails if an argument is malformed or a sources file cannot be read.
 pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionError> {
-    args.reject_keyword("keyid_ppa", "the key is named by keyid")?;
+    args.reject_keyword("keyid_ppa", "specify the key with keyid")?;
     let files = match ppa(args)? {
         Some(ppa) => edit_files(&read_source_files(host)?, |entry| {
             (!is_ppa_entry(&ppa, &entry)).then_some(entry)
@@ -224,7 +225,7 @@ fn entry_from_args(args: &Args) -> Result<SourceEntry, ArgumentError> {
     let name = checked_line("name", args.required_text("name")?.trim())?;
     let invalid = || {
         ArgumentError(format!(
-            "{name:?} is no line of sources.list: write `deb URI SUITE COMPONENT`"
+            "invalid apt repository {name:?}; use the form `deb URI SUITE COMPONENT`"
         ))
     };
     let mut entry = SourceEntry::parse(&name).ok_or_else(invalid)?;

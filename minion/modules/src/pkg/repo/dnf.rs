@@ -140,7 +140,9 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         }
         None => {
             return Err(ArgumentError(
-                "a new repository needs baseurl, mirrorlist or metalink".into(),
+                "cannot create a dnf repository without a location; specify baseurl, mirrorlist \
+                 or metalink"
+                    .into(),
             )
             .into());
         }

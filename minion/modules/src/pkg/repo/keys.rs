@@ -45,7 +45,8 @@ impl SigningKey {
         } else if let Some(url) = args.non_empty_line("key_url")? {
             if url.starts_with("http:") && !args.flag("allow_insecure_key", true)? {
                 return Err(ArgumentError(
-                    "key_url is not encrypted: use https, or set allow_insecure_key".into(),
+                    "key_url uses unencrypted http; use https, or set allow_insecure_key to True"
+                        .into(),
                 ));
             }
             KeySource::Url { url, saltenv: args.saltenv().into() }
@@ -58,7 +59,8 @@ impl SigningKey {
         let keyring = signed_by.map(PathBuf::from).filter(|path| path.is_absolute());
         if keyring.is_none() && !(args.flag("aptkey", true)? && host.has_tool("apt-key")) {
             return Err(ArgumentError(
-                "without apt-key a key needs a file: add [signed-by=/etc/apt/keyrings/NAME.gpg]"
+                "cannot import the repository's key: apt-key is missing or disabled, and there is \
+                 no keyring file; add [signed-by=/etc/apt/keyrings/NAME.gpg] to the deb line"
                     .into(),
             ));
         }
@@ -90,7 +92,9 @@ impl SigningKey {
 
         let no_key = || {
             FunctionError::Failed(
-                "The repository's key is no OpenPGP key: check key_url or key_text".into(),
+                "the repository's signing key is not a valid OpenPGP public key; check key_url, \
+                 key_text or keyid"
+                    .into(),
             )
         };
 

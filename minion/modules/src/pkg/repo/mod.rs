@@ -87,7 +87,8 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
         "Debian" => Ok(true),
         "RedHat" => Ok(false),
         other => Err(FunctionError::Failed(format!(
-            "Repositories of {other:?} are not managed here: use file.managed"
+            "cannot manage package repositories on os_family {other:?}: only Debian and RedHat \
+             are supported; use file.managed"
         ))),
     }
 }
@@ -95,7 +96,7 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
 /// Checks the `pkgrepo.managed` state. With apt, the change also refreshes the indexes by default.
 fn managed(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["enabled", "disabled"])?;
-    args.reject_keyword("repo", "the repository is given as name")?;
+    args.reject_keyword("repo", "specify the repository as name")?;
     let name = args.required_text("name")?;
 
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;

@@ -59,7 +59,7 @@ fn arguments_that_would_harm_an_account_are_rejected() {
     host.assert_fails_unchanged(
         "user.present",
         json!({"name": "ada", "uid": 0}),
-        "not permitted: set allow_",
+        "not permitted, set allow_",
     );
     host.assert_fails_unchanged(
         "user.present",
@@ -69,7 +69,7 @@ fn arguments_that_would_harm_an_account_are_rejected() {
     host.assert_fails_unchanged(
         "user.present",
         json!({"name": "eve", "fullname": "a,b"}),
-        "cannot hold a comma or a colon",
+        "colons and commas separate the fields",
     );
     host.assert_fails_unchanged(
         "user.present",
@@ -82,5 +82,5 @@ fn arguments_that_would_harm_an_account_are_rejected() {
         json!({"name": "a", "addusers": ["b"], "delusers": ["b"]}),
         "in both addusers and delusers",
     );
-    host.assert_call_fails("user.primary_group eve", "is not in the database passwd");
+    host.assert_call_fails("user.primary_group eve", "not found in the passwd database");
 }

@@ -23,9 +23,9 @@ fn a_process_is_found_and_signalled() {
 
     host.assert_call_fails(
         &format!("ps.proc_info {pid} attrs=environ"),
-        "a process has no attribute environ",
+        "invalid process attribute environ",
     );
-    host.assert_call_fails(&format!("ps.kill_pid {pid} 99"), "signal has to be from 1 to 31");
+    host.assert_call_fails(&format!("ps.kill_pid {pid} 99"), "specify a number from 1 to 31");
 
     // Each key is a call, and its value is the expected result. `@` stands for the sandbox's real
     // path.
@@ -42,9 +42,9 @@ fn a_process_is_found_and_signalled() {
     );
 
     assert_eq!(child.wait().expect("the shell exits").signal(), Some(9));
-    host.assert_call_fails("ps.proc_info 99999999", "There is no process 99999999");
+    host.assert_call_fails("ps.proc_info 99999999", "process 99999999 not found");
     host.assert_call_fails("ps.proc_info -1", "must be an integer");
-    host.assert_call_fails("ps.pgrep ''", "an empty pattern fits every process");
+    host.assert_call_fails("ps.pgrep ''", "an empty pattern would match every process");
 }
 
 #[test]
@@ -84,6 +84,6 @@ fn memory_cpu_and_disk_figures_match_the_kernel() {
     assert_eq!(host.call("disk.inodeusage a")["/proc"]["filesystem"], "proc");
     assert!(host.call("disk.percent /").as_str().expect("a text").ends_with('%'));
 
-    host.assert_call_fails("disk.percent /nonesuch", "is no mount point");
-    host.assert_call_fails("disk.usage x", "of the flags of df only");
+    host.assert_call_fails("disk.percent /nonesuch", "is not a mount point");
+    host.assert_call_fails("disk.usage x", "invalid df flags");
 }

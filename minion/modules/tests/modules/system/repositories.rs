@@ -104,21 +104,21 @@ fn a_repository_is_written_only_with_its_key() {
     let host = debian("");
     let line = "deb [signed-by=/etc/apt/keyrings/a.gpg] http://a s main";
     for (line, overrides, expected_error) in [
-        (line, json!({"key_text": "<html>"}), "is no OpenPGP key"),
+        (line, json!({"key_text": "<html>"}), "is not a valid OpenPGP public key"),
         (
             line,
             json!({"key_url": "http://a/key", "allow_insecure_key": false}),
-            "key_url is not encrypted",
+            "key_url uses unencrypted http",
         ),
-        (line, json!({"repo": "a"}), "the repository is given as name"),
+        (line, json!({"repo": "a"}), "specify the repository as name"),
         (
             "deb http://a s main",
             json!({"key_url": "salt://key.asc"}),
-            "without apt-key a key needs a file",
+            "apt-key is missing or disabled",
         ),
-        ("deb http://a s", json!({}), "needs either components or"),
-        ("ppa:a/b", json!({"ppa_auth": "a:b"}), "a private PPA is named by its deb line"),
-        ("example", json!({}), "is no line of sources.list"),
+        ("deb http://a s", json!({}), "must either have components"),
+        ("ppa:a/b", json!({"ppa_auth": "a:b"}), "for a private PPA, specify its full deb line"),
+        ("example", json!({}), "use the form `deb URI SUITE COMPONENT`"),
     ] {
         host.assert_fails_unchanged("pkgrepo.managed", repo(line, overrides), expected_error);
     }
@@ -126,7 +126,7 @@ fn a_repository_is_written_only_with_its_key() {
     host.assert_fails_unchanged(
         "pkgrepo.absent",
         json!({"name": "ppa:a/b", "keyid_ppa": true}),
-        "the key is named by keyid",
+        "specify the key with keyid",
     );
 
     // The second round checks that a deleted key file is restored.
@@ -181,6 +181,6 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
     host.assert_fails_unchanged(
         "pkgrepo.managed",
         json!({"name": "d"}),
-        "a new repository needs baseurl",
+        "repository without a location",
     );
 }

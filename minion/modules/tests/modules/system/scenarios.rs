@@ -68,7 +68,7 @@ fn packages(host: &Sandbox) {
     host.assert_fails(
         "pkg.installed",
         json!({"name": "alpha", "version": 3}),
-        "No repository has alpha=3",
+        "no repository has a version that matches alpha=3",
     );
     host.assert_fails("pkg.installed", json!({"name": "bet."}), "bet.");
 
@@ -264,14 +264,14 @@ fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
             json!({"name": "-oDPkg::Pre-Invoke::=id"}),
             "and do not begin with a hyphen",
         ),
-        ("pkg.installed", json!({"name": "openssh-server-"}), "is no name of a package"),
+        ("pkg.installed", json!({"name": "openssh-server-"}), "invalid package name"),
         ("pkg.installed", json!({"name": "a", "version": "1 b"}), "is not valid as a version"),
-        ("pkg.installed", json!({"name": "a", "pkgs": [["b"]]}), "an item of pkgs is a name"),
-        ("pkg.latest", json!({"name": "/tmp/a.deb"}), "files belong into sources"),
+        ("pkg.installed", json!({"name": "a", "pkgs": [["b"]]}), "in pkgs; use a package name"),
+        ("pkg.latest", json!({"name": "/tmp/a.deb"}), "list it in sources"),
         (
             "pkg.latest",
             json!({"name": "a", "sources": []}),
-            "only a repository knows what is latest",
+            "use pkg.installed to install package files",
         ),
         ("pkg.removed", json!({"name": "~i"}), "is not valid as a package"),
         (
@@ -280,21 +280,21 @@ fn names_that_could_inject_options_or_paths_are_rejected_with_the_usage() {
             "cannot be used together",
         ),
         ("service.running", json!({"name": "/tmp/own.service"}), "is not valid as name"),
-        (
-            "service.running",
-            json!({"name": "a", "enabled": true}),
-            "the parameter is called enable",
-        ),
+        ("service.running", json!({"name": "a", "enabled": true}), "use enable instead"),
         ("service.dead", json!({"name": "*"}), "is not valid as name"),
         ("cron.present", json!({"name": "a\n* * * * * b"}), "must be a single line"),
         ("cron.present", json!({"name": "a", "dayweek": "* b;"}), "is not valid as dayweek"),
         (
             "pip.installed",
             json!({"name": "a", "bin_env": "reboot"}),
-            "is neither a pip, a Python nor",
+            "specify a pip or Python executable",
         ),
-        ("pip.installed", json!({"name": "a", "no_install": true}), "pip has dropped that option"),
-        ("virtualenv.managed", json!({"name": "--help"}), "needs an absolute path"),
+        (
+            "pip.installed",
+            json!({"name": "a", "no_install": true}),
+            "pip no longer has that option",
+        ),
+        ("virtualenv.managed", json!({"name": "--help"}), "invalid virtual environment name"),
         ("timezone.system", json!({"name": "../../../etc/shadow"}), "is not valid as name"),
     ] {
         host.assert_fails_unchanged(state, arguments.clone(), expected_error);
@@ -308,17 +308,17 @@ fn states_fail_clearly_on_a_host_without_a_provider() {
     alpine.assert_fails_unchanged(
         "pkg.installed",
         json!({"name": "a"}),
-        "There is no package provider for the os_family",
+        "cannot manage packages on os_family",
     );
     alpine.assert_fails_unchanged(
         "pkgrepo.managed",
         json!({"name": "a"}),
-        "are not managed here: use file.managed",
+        "cannot manage package repositories on os_family",
     );
     alpine.assert_fails_unchanged(
         "service.running",
         json!({"name": "a"}),
-        "Neither systemd nor OpenRC runs this host",
+        "neither systemd nor OpenRC is running on this host",
     );
 
     // A sandbox must not fall back to the package manager of the machine that runs this test.

@@ -19,7 +19,7 @@ fn the_time_zone_moves_the_local_time() {
     host.assert_fails_unchanged(
         "timezone.system",
         json!({"name": "Mars/Olympus"}),
-        "There is no time zone Mars/Olympus",
+        "time zone Mars/Olympus not found",
     );
     let changes = host.assert_converges("timezone.system", json!({"name": "Europe/Berlin"}));
     assert_eq!(changes, json!({"timezone": "Europe/Berlin", "utc": true}));
@@ -41,8 +41,8 @@ fn the_time_zone_moves_the_local_time() {
         }),
     );
 
-    host.assert_call_fails("timezone.set_hwclock late", "clock has to be UTC or localtime");
-    host.assert_call_fails("system.get_system_time east", "utc_offset has to look like");
+    host.assert_call_fails("timezone.set_hwclock late", "specify UTC or localtime");
+    host.assert_call_fails("system.get_system_time east", "invalid utc_offset");
 }
 
 #[test]
@@ -70,14 +70,14 @@ fn a_kernel_setting_is_applied_and_persisted() {
     host.assert_fails(
         "sysctl.present",
         json!({"name": "net.other", "value": 1}),
-        "The kernel has no setting",
+        "not found; check the name, or load the kernel module",
     );
     host.sh("grep -x 'net.other = 1' etc/sysctl.conf");
 
     // A name must not lead out of `/proc/sys`.
     for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"]
     {
-        host.assert_call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
+        host.assert_call_fails(&format!("sysctl.get {name}"), "invalid kernel setting name");
     }
 }
 

@@ -173,7 +173,7 @@ fn apt_installs_holds_and_purges() {
         machine.assert_fails(
             "pkg.installed",
             json!({"name": "letter"}),
-            "letter (it is virtual: name its provider",
+            "letter (it is a virtual package; specify",
         );
         machine.call("pkg.install letter");
         machine.call("pkg.install beta");
@@ -204,7 +204,7 @@ fn the_next_run_recovers_after_dpkg_was_locked_killed_or_out_of_space() {
         machine.assert_fails(
             "pkg.installed",
             with(&beta, json!({"lock_timeout": 1})),
-            "The package manager is still locked",
+            "waiting for the package manager's lock",
         );
         drop(lock);
 
@@ -266,7 +266,7 @@ fn dnf_installs_from_a_managed_repository() {
             json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}),
         );
         machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
-        machine.assert_call_fails("pkg.hold beta", "Only apt can hold packages");
+        machine.assert_call_fails("pkg.hold beta", "holds are supported only with apt");
         assert_version_order_matches(
             machine,
             r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#,
@@ -350,7 +350,7 @@ fn systemd_restarts_reloads_and_masks() {
         machine.assert_fails(
             "service.running",
             json!({"name": "broken"}),
-            "failed to start: its log says why",
+            "failed to start; see its log for the cause",
         );
 
         // A new init script is available only after systemd has reloaded its units.
@@ -358,7 +358,7 @@ fn systemd_restarts_reloads_and_masks() {
         machine.assert_fails(
             "service.running",
             json!({"name": "script"}),
-            "systemd reads a new init script with",
+            "run service.systemctl_reload so that",
         );
         machine.call("service.systemctl_reload");
         machine.assert_converges("service.running", json!({"name": "script"}));
@@ -402,7 +402,7 @@ fn cron_keeps_the_users_own_lines() {
         machine.assert_fails(
             "cron.present",
             json!({"name": "a", "user": "games"}),
-            "it is no UTF-8",
+            "it is not valid UTF-8",
         );
         machine.assert_fails("cron.present", json!({"name": "a", "user": "nonesuch"}), "unknown");
     });
@@ -544,10 +544,14 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
 
         // A virtualenv that several users can change is rejected, and so is a relative path.
         machine.sh("chown daemon /tmp/env/bin");
-        machine
-            .assert_call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
-        machine
-            .assert_call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
+        machine.assert_call_fails(
+            "pip.list bin_env=/tmp/env",
+            "more than one user can write to that path",
+        );
+        machine.assert_call_fails(
+            "pip.list bin_env=../tmp/pip",
+            "specify the absolute path of an existing",
+        );
 
         // Python's own `venv` module works too, and `bin_env` may name a pip executable.
         machine.assert_converges(
