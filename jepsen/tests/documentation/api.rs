@@ -143,6 +143,9 @@ fn render_parameters(parameters: &[&Value]) -> String {
             parameter["required"] == true,
             parameter_description(parameter),
         );
+
+        // A parameter is left out. It is never null.
+        let kind = kind.replace(" or null", "");
         [name, text_of(&parameter["in"]).to_owned(), kind, description]
     });
     table(["Parameter", "In", "Type", "Description"], rows)
@@ -298,7 +301,7 @@ fn undescribed(name: &str, schema: &Value) -> Vec<String> {
 /// Returns whether `text` is a description that works without the source code. A link to a Rust
 /// item does not.
 fn is_description(text: &str) -> bool {
-    !text.is_empty() && !text.contains("[`")
+    !text.is_empty() && !text.contains("[`") && !text.contains("](")
 }
 
 #[test]

@@ -89,17 +89,27 @@ fn render_argument(argument: &Arg) -> String {
         (Some(short), Some(_)) => format!("`-{short}`, `{argument}`"),
         _ => format!("`{argument}`"),
     };
-    let mut text = format!("- {name}: {}\n", sentence(&argument_help(argument)));
+
+    // A default that clap does not know is written at the end of the help, as `[default: …]`.
+    let help = argument_help(argument);
+    let parts = help.strip_suffix(']').and_then(|help| help.rsplit_once(" [default: "));
+    let mut text = match parts {
+        Some((help, default)) => {
+            format!("- {name}: {}\n  - Default: {}\n", sentence(help), inline(default))
+        }
+        None => format!("- {name}: {}\n", sentence(&help)),
+    };
 
     // A flag has the hidden values `true` and `false`, which are of no interest.
     if argument.get_action().takes_values() {
         let mut values = argument.get_possible_values();
         values.retain(|value| !value.is_hide_set());
         if values.iter().any(|value| value.get_help().is_some()) {
+            text += "  - Values:\n";
             for value in &values {
                 let help =
                     value.get_help().map(|help| format!(": {}", sentence(&help.to_string())));
-                text += &format!("  - `{}`{}\n", value.get_name(), help.unwrap_or_default());
+                text += &format!("    - `{}`{}\n", value.get_name(), help.unwrap_or_default());
             }
         } else if !values.is_empty() {
             let names = values.iter().map(|value| value.get_name());
@@ -215,8 +225,15 @@ fn render_tree(command: &Command, parent: Option<&Command>) -> String {
 
 /// Returns the section on the options of a Salt program that Saltern rejects.
 fn render_unsupported_options(program: SaltCommand) -> String {
+    // `salt-key` has its own meaning for a letter that the other programs reject.
+    let command = program.command();
+    let short_options: Vec<String> =
+        command.get_arguments().filter_map(Arg::get_short).map(|c| format!("-{c}")).collect();
+    let is_rejected = |flag: &&&str| !short_options.iter().any(|option| option == **flag);
+
     let options = program.unsupported_flags().iter().chain(REFUSED_BY_ALL);
-    let rows = options.map(|option| [code_list(option.flags), inline(option.instead)]);
+    let rows = options
+        .map(|option| [code_list(option.flags.iter().filter(is_rejected)), inline(option.instead)]);
     format!(
         "\n## Unsupported options\n\nSalt has these options, but Saltern rejects them.\n{}",
         table(["Options", "Reason or alternative"], rows)
