@@ -62,14 +62,6 @@ const BLOCKING_THREADS_MAX: usize = 8;
 
 /// The end of `--help`.
 const AFTER_HELP: &str = "\
-Exit codes:
-  0   success
-  1   the function failed, or another error occurred
-  64  the command line is invalid
-  70  the minion had an internal error
-  75  this host has no name yet, so the minion has no id
-  78  the configuration or the data directory is invalid
-
 Examples:
   saltern-minion --master m1.example.org --ca-fingerprint FINGERPRINT
   saltern-minion call test.ping

@@ -3,29 +3,32 @@
 use super::CliError;
 use saltern_wire::target::{Budget, Target, TargetKind};
 
+/// The heading of the target options in the help. Each option names it, because
+/// `next_help_heading` would also apply to the options that follow them in a command.
+const HEADING: &str = "Target options";
+
 /// Options that select how TARGET is interpreted. By default it is a glob over minion ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[group(multiple = false)]
-#[command(next_help_heading = "Target options")]
 pub struct TargetOptions {
     /// TARGET is a regular expression, matched from the start of the id
-    #[arg(short = 'E', long = "pcre", visible_alias = "regex")]
+    #[arg(short = 'E', long = "pcre", visible_alias = "regex", help_heading = HEADING)]
     regex: bool,
     /// TARGET is a list of ids, separated by commas
-    #[arg(short = 'L', long = "list")]
+    #[arg(short = 'L', long = "list", help_heading = HEADING)]
     list: bool,
     /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
-    #[arg(short = 'G', long = "grain")]
+    #[arg(short = 'G', long = "grain", help_heading = HEADING)]
     grain: bool,
     /// TARGET is a compound expression, for example 'G@os:Debian and not db-*'. It combines globs
     /// and G@, E@, L@, I@ and J@ terms with and, or, not and parentheses
-    #[arg(short = 'C', long = "compound")]
+    #[arg(short = 'C', long = "compound", help_heading = HEADING)]
     compound: bool,
     /// TARGET is KEY:GLOB and matches a pillar value, for example role:web
-    #[arg(short = 'I', long = "pillar")]
+    #[arg(short = 'I', long = "pillar", help_heading = HEADING)]
     pillar: bool,
     /// TARGET is KEY:REGEX and matches a pillar value with a regular expression
-    #[arg(short = 'J', long = "pillar-pcre")]
+    #[arg(short = 'J', long = "pillar-pcre", help_heading = HEADING)]
     pillar_regex: bool,
 }
 
