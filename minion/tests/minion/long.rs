@@ -213,7 +213,7 @@ fn tally(questions: &[Value], salt_answers: &[Value], input_key: &str, output_ke
 #[test]
 fn public_trees_render_and_compile_as_in_salt() {
     let dir = std::env::var_os("SALTERN_FORMULAS")
-        .expect("SALTERN_FORMULAS names public trees: see ops/docs/how-to/write-states.md");
+        .expect("SALTERN_FORMULAS names public trees: see jepsen/salt/README.md");
     let mut trees: Vec<PathBuf> =
         std::fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect();
     trees.sort();

@@ -63,7 +63,7 @@ fn run_with_salt(base: &Path, seeds: Range<u32>) -> Value {
 /// agree.
 ///
 /// `salt_result` is Salt's result for the same case. Call this before Saltern applies the case,
-/// because it inspects the original files. `ops/docs/reference/states-files.md` lists the same
+/// because it inspects the original files. The pages in `ops/docs/reference/states/` list the same
 /// differences.
 fn known_difference(case: &RandomCase, salt_result: &Value) -> Option<&'static str> {
     let arguments = &case.arguments;
