@@ -136,10 +136,10 @@ fn in_sync_or_rebuild(host: &Host, comment: String) -> CheckResult {
 
     let changes = json!({"newaliases": true});
     CheckOutcome::needs_change(
-        StateResult::new("The database of aliases is set to be rebuilt", changes.clone()),
+        StateResult::new("The alias database is set to be rebuilt", changes.clone()),
         |host| {
             Ok(match rebuild(host) {
-                Ok(()) => StateResult::new("The database of aliases has been rebuilt", changes),
+                Ok(()) => StateResult::new("The alias database has been rebuilt", changes),
                 // Only warn. The state that made the change has already failed because of this
                 // error, and the current state may be about another alias.
                 Err(failure) => StateResult {

@@ -84,7 +84,8 @@ fn parse_answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentErr
         spec["type"].as_str().filter(|kind| TYPES.contains(kind)).zip(spec.get("value"))
     else {
         return Err(ArgumentError(format!(
-            "{question} needs a value, and one of the types {}",
+            "invalid answer to the question {question}: it needs a `value`, and a `type` that is \
+             one of {}",
             TYPES.join(", ")
         )));
     };
@@ -93,12 +94,13 @@ fn parse_answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentErr
         if kind == "boolean" { python::is_true(value).to_string() } else { python::text(value) };
     if value.ends_with('\\') {
         return Err(ArgumentError(format!(
-            "the value of {question} ends with a backslash, which debconf cannot take"
+            "the value for the question {question} ends with a backslash, which debconf does not \
+             support; remove the backslash"
         )));
     }
 
     Ok([
-        checked_word("a question", question, "._-+/:")?,
+        checked_word("a debconf question", question, "._-+/:")?,
         kind.into(),
         checked_line(question, &value)?,
     ])

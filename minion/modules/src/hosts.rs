@@ -170,7 +170,7 @@ fn only(host: &Host, args: &Args) -> CheckResult {
 }
 
 fn check_address(what: &str, address: &str) -> Result<IpAddr, ArgumentError> {
-    address
-        .parse()
-        .map_err(|_| ArgumentError(format!("{what} has to be an IP address, not {address}")))
+    address.parse().map_err(|_| {
+        ArgumentError(format!("invalid {what} {address}: expected an IPv4 or IPv6 address"))
+    })
 }

@@ -38,7 +38,7 @@ fn check_modules(host: &Host, args: &Args, present: bool) -> CheckResult {
     let mut changed = Vec::new();
     let mut programs = Vec::new();
     for name in &names {
-        let name = checked_word("a module", name, "_-")?;
+        let name = checked_word("a kernel module name", name, "_-")?;
         let is_loaded = lists_module(&loaded, &name) || present && is_built_in(host, &name)?;
 
         let needs_edit =

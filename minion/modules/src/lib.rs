@@ -201,14 +201,19 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
                 drop(guard_sender.send(host.stop_guard()));
                 call_bound(entry, &host, args)
             });
-            work.await
-                .map_err(|error| FunctionError::Failed(format!("{name} did not finish: {error}")))?
+            work.await.map_err(|error| {
+                FunctionError::Failed(format!("{name} stopped with an internal error: {error}"))
+            })?
         }
         Some(Body::Async(body)) => body(context, args).await,
-        None if entry.runner == Runner::Agent => {
-            Err(FunctionError::Failed(format!("{name} needs a running minion that is attached")))
-        }
-        None => Err(FunctionError::Failed(format!("{name} runs only as a job or call of its own"))),
+        None if entry.runner == Runner::Agent => Err(FunctionError::Failed(format!(
+            "{name} needs a running minion that is connected to a master; run \
+             it as a job with `saltern run`"
+        ))),
+        None => Err(FunctionError::Failed(format!(
+            "{name} cannot be called from a template, a state or another \
+             function; run it directly"
+        ))),
     }
 }
 

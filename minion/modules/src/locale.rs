@@ -79,7 +79,7 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     let config = host.read_config(LOCALE_GEN)?;
     let Some(entry) = supported.lines().find(|entry| normalize(entry) == normalize(name)) else {
         return Err(FunctionError::Failed(format!(
-            "There is no locale {name}: choose one from {SUPPORTED}"
+            "Locale {name} not found; use one that is listed in {SUPPORTED}"
         )));
     };
 

@@ -107,7 +107,11 @@ fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
 /// Checks `module.run`. Only calling the functions shows what changes, so the result is always
 /// "may change".
 fn check_run(_: &Host, args: &Args) -> CheckResult {
-    args.reject_keyword("returner", "the result is in the job's return")?;
+    args.reject_keyword(
+        "returner",
+        "returners are not supported, so read the result from the job's \
+         return",
+    )?;
     let calls = parse_new_syntax(args);
     if calls.is_empty() {
         // Without calls in the new syntax, the state uses the old syntax.

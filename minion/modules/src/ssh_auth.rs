@@ -59,9 +59,10 @@ pub(crate) const STATES: &[StateFunction] = &[
 /// missing pillar data produces null.
 fn manage(host: &Host, args: &Args) -> CheckResult {
     if args.get("ssh_keys").is_none() {
-        return Err(
-            ArgumentError("ssh_keys has no value: write [] to remove every key".into()).into()
-        );
+        return Err(ArgumentError(
+            "ssh_keys has no value; list the keys, or use [] to remove all keys".into(),
+        )
+        .into());
     }
 
     let listed = args.texts("ssh_keys")?.join(" ");
@@ -106,7 +107,12 @@ impl AuthorizedKey {
             Some(other) => checked_word("enc", other, "-@.")?,
         };
 
-        let unknown = || ArgumentError(format!("enc {enc} is no type of key, as ssh-ed25519 is"));
+        let unknown = || {
+            ArgumentError(format!(
+                "cannot parse the SSH key with the type {enc}; specify a key in \
+                 Base64, and set enc to a key type such as ssh-ed25519"
+            ))
+        };
         let mut key = Self::parse(&text)
             .or_else(|| Self::parse(&format!("{enc} {text}")))
             .ok_or_else(unknown)?;
@@ -131,7 +137,9 @@ impl AuthorizedKey {
         let line = format!("{options} {enc} {key} {comment}\n");
         if BASE64_STANDARD.decode(key).is_err() || Self::parse(&line).as_ref() != Some(self) {
             return Err(ArgumentError(
-                "the name is no public key in Base64, or its options lack quotes".into(),
+                "invalid SSH public key; check that the key is complete Base64, and that options \
+                 with spaces are quoted"
+                    .into(),
             ));
         }
         Ok(line.trim_start().into())
@@ -275,7 +283,7 @@ impl KeyFile {
 
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(cannot("read", &self.path)(format!(
-                "it is larger than {} MiB",
+                "the file exceeds the limit of {} MiB",
                 FILE_BYTES_MAX >> 20
             )));
         }
@@ -288,7 +296,7 @@ impl KeyFile {
     fn write(&self, host: &HostMut, mut content: &[u8]) -> Result<(), FunctionError> {
         if self.path.starts_with(&self.home) && !host.is_dir(&self.home) {
             return Err(FunctionError::Failed(format!(
-                "The home directory {} is not there: make it first",
+                "Home directory {} not found; create it first, for example with user.present",
                 self.home.display()
             )));
         }

@@ -122,7 +122,7 @@ impl KnownHosts {
         let text = match &user {
             None if path.is_relative() => {
                 return Err(ArgumentError(format!(
-                    "without a user, config has to be absolute, not {config}"
+                    "config must be an absolute path if user is not set, but it is {config}"
                 ))
                 .into());
             }
@@ -175,7 +175,9 @@ impl KnownHosts {
     ) -> Result<String, FunctionError> {
         let is_replaced = |old: HostKey| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
+            return Err(cannot("edit", &self.path)(
+                "the file is not valid UTF-8; convert it with iconv",
+            ));
         }
 
         // Remove the SSH host from the lines whose key is being replaced.
@@ -307,7 +309,7 @@ fn scan(
         .collect();
     if keys.is_empty() {
         return Err(FunctionError::Failed(format!(
-            "{hostname} shows no such key: check fingerprint and enc"
+            "{hostname} did not offer a matching SSH host key; check fingerprint, enc and port"
         )));
     }
 

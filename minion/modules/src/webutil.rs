@@ -111,8 +111,9 @@ fn exists(host: &Host, args: &Args) -> CheckResult {
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
 
     // A missing password is only an error once it is needed.
-    let password =
-        args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
+    let password = args
+        .line("password")?
+        .ok_or_else(|| ArgumentError("missing required argument password".into()));
     if user.exists && !args.flag("force", false)? {
         let verify = user.htpasswd(host, "-iv", &host.path(&user.file));
         if !args.flag("update", false)?

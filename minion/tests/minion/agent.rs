@@ -517,7 +517,7 @@ async fn unknown_functions_and_wrong_arguments_return_an_error_message() {
     assert_eq!((outcome.value, outcome.retcode), (json!("'no.such_fn' is not available."), 254));
 
     for (function, arguments, expect) in [
-        ("test.sleep", vec![], "length is missing"),
+        ("test.sleep", vec![], "missing required argument length"),
         ("cmd.run", vec![json!("ls"), json!({"a": 1})], "cwd must be a string, not {"),
         ("mine.get", vec![json!("*")], "missing required argument fun"),
         ("grains.setval", vec![json!("id"), json!("x")], "cannot set the grain"),

@@ -328,7 +328,7 @@ async fn a_state_run_continues_through_kill_9_and_restart_of_the_minion() {
     // `pillar.items`.
     for (function, argument, expected_message) in [
         ("state.apply", "a", "this master has no files"),
-        ("mine.send", "pillar.items", "runs only as a job or call of its own"),
+        ("mine.send", "pillar.items", "cannot be called from a template"),
     ] {
         let job = cluster.job(function, vec![json!(argument)]);
         master.offer(&job, &master.identity);

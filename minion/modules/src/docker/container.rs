@@ -144,7 +144,9 @@ impl DesiredContainer {
             if let Err(error) = host.resolver().follow(source.as_ref())
                 && error.kind() != std::io::ErrorKind::PermissionDenied
             {
-                return Err(FunctionError::Failed(format!("Cannot bind {source}: {error}")));
+                return Err(FunctionError::Failed(format!(
+                    "Cannot bind-mount {source} into the container: {error}"
+                )));
             }
         }
         Ok(())
@@ -181,7 +183,8 @@ impl DesiredContainer {
                     .as_object_mut()
                     .and_then(|changes| changes.shift_remove("container"));
                 let comment = format!(
-                    "Container '{}' stays: the daemon ignores {}",
+                    "Container '{}' was not replaced, because the Docker daemon ignores these \
+                     settings: {}",
                     self.name,
                     settings.unwrap_or_default()
                 );
@@ -229,7 +232,8 @@ impl DesiredContainer {
         for network in self.endpoints.networks() {
             let missing = || {
                 FunctionError::Failed(format!(
-                    "Network '{network}' is not there: add a docker_network.present"
+                    "Docker network '{network}' not found; create it first with a \
+                     docker_network.present state"
                 ))
             };
             self.daemon.network(host, network)?.ok_or_else(missing)?;
@@ -246,7 +250,7 @@ impl DesiredContainer {
             && self.daemon.container(host, &self.name)?.is_none_or(|now| status(&now) != "running")
         {
             return Err(FunctionError::Failed(format!(
-                "It does not keep running: see `docker logs {}`",
+                "The container exited right after it was started; run `docker logs {}` to see why",
                 self.name
             )));
         }
@@ -291,9 +295,10 @@ pub(super) fn stopped(host: &Host, args: &Args) -> CheckResult {
             Some(container)
                 if status(&container) == "paused" && !args.flag("unpause", false)? =>
             {
-                return Err(
-                    ArgumentError(format!("'{name}' is paused: set unpause to stop it")).into()
-                );
+                return Err(ArgumentError(format!(
+                    "container '{name}' is paused; set `unpause: True` to stop it"
+                ))
+                .into());
             }
             Some(container) if status(&container) != "stopped" => {
                 changes[name]["state"] = json!({"old": status(&container), "new": "stopped"});
@@ -323,7 +328,8 @@ pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
     };
     if status(&container) != "stopped" && !args.flag("force", false)? {
         return CheckOutcome::missing_prerequisite(format!(
-            "Container '{name}' has to be stopped first, or removed with force"
+            "Container '{name}' must be stopped before it can be removed; stop it first, or set \
+             `force: True`"
         ));
     }
 

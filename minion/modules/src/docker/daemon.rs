@@ -35,7 +35,7 @@ impl DockerDaemon {
             .map_or("unix:///var/run/docker.sock".into(), python::text);
         let socket = url
             .strip_prefix("unix://")
-            .ok_or("docker.url has to begin with unix://")
+            .ok_or("docker.url must begin with unix://, because only Unix sockets are supported")
             .map_err(cannot("use", &url))?;
         let timeout = args.seconds("client_timeout")?.unwrap_or(TIMEOUT);
         Ok(Self { socket: format!("/{}", socket.trim_start_matches('/')), timeout })
@@ -142,7 +142,7 @@ impl DockerDaemon {
         let response = response.map_err(cannot("reach the Docker daemon at", &self.socket))?;
         let (body, status) = response.rsplit_once('\n').unwrap_or(("", &response));
         Ok((
-            status.parse().map_err(cannot("understand", "curl"))?,
+            status.parse().map_err(cannot("parse the output of", "curl"))?,
             body.parse().unwrap_or_else(|_| body.trim().into()),
         ))
     }
@@ -155,7 +155,7 @@ fn check_status(status: u16, body: Value) -> Result<Value, FunctionError> {
         return Ok(body);
     }
     Err(FunctionError::Failed(format!(
-        "Docker answers {status}: {}",
+        "The Docker daemon rejected the request with HTTP status {status}: {}",
         python::text(body.get("message").unwrap_or(&body))
     )))
 }
@@ -179,7 +179,11 @@ pub(super) fn id(object: &Value) -> &str {
 ///
 /// Fails if the name has characters that Docker does not allow.
 pub(super) fn validate_name(given: &str) -> Result<String, ArgumentError> {
-    checked_word("a name in Docker", given, if given.starts_with('.') { "_-" } else { "._-" })
+    checked_word(
+        "a container or network name",
+        given,
+        if given.starts_with('.') { "_-" } else { "._-" },
+    )
 }
 
 /// Validates an image reference or id, so that it is safe to use in a URL. Appends `:latest` to a
@@ -187,10 +191,10 @@ pub(super) fn validate_name(given: &str) -> Result<String, ArgumentError> {
 ///
 /// Fails if the reference is malformed.
 pub(super) fn image_reference(given: &str) -> Result<String, ArgumentError> {
-    let reference = checked_word("an image", given, "._-/:@")?;
+    let reference = checked_word("an image name", given, "._-/:@")?;
     if reference.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
         return Err(ArgumentError(format!(
-            "{given} is no reference to an image, as library/debian:12 is"
+            "invalid image name {given}; use a name such as library/debian:12"
         )));
     }
 

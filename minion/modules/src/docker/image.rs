@@ -111,7 +111,8 @@ fn load(
         _ if loaded.contains(&reference) => Ok(()),
         [image] => host.execute(&daemon.client(host).args(["tag", "--", image, reference])),
         _ => Err(FunctionError::Failed(format!(
-            "The archive holds {loaded:?}: name one of these, or save only one image"
+            "The archive in `load` contains the images {loaded:?} but not {reference}; use one of \
+             these names, or an archive with exactly one image"
         ))),
     }
 }

@@ -139,7 +139,9 @@ fn settings(args: &Args) -> Result<Value, ArgumentError> {
         let pool = Args::bind(
             parameters,
             &[],
-            &Args::default().with("a pool", pool.clone()).mapping("a pool")?,
+            &Args::default()
+                .with("an item of ipam_pools", pool.clone())
+                .mapping("an item of ipam_pools")?,
         )?;
         pools.push(api_fields(&resolve_aliases(&pool, ALIASES)?, POOL)?);
     }
@@ -203,7 +205,8 @@ impl Network {
     fn remove(&self, host: &HostMut, inspected: &Value) -> Result<Vec<Value>, FunctionError> {
         if matches!(self.name.as_str(), "bridge" | "host" | "none") {
             return Err(FunctionError::Failed(format!(
-                "Network '{}' is the daemon's own: change daemon.json",
+                "Cannot replace or remove the network '{}', because it is built into Docker; use \
+                 another name, or configure the default bridge in daemon.json",
                 self.name
             )));
         }

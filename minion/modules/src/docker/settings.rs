@@ -215,8 +215,11 @@ pub(super) fn api_fields(args: &Args, settings: &[Setting]) -> Result<Value, Arg
     let mut fields = json!({});
     for (argument, field, Notation(read, example)) in settings {
         let Some(given) = args.get(argument) else { continue };
-        fields[field] = read(given)
-            .ok_or_else(|| ArgumentError(format!("{argument} has to be written like {example}")))?;
+        fields[field] = read(given).ok_or_else(|| {
+            ArgumentError(format!(
+                "invalid value for {argument}; expected something like {example}"
+            ))
+        })?;
     }
     Ok(fields)
 }

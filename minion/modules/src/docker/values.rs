@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 pub(super) struct Notation(pub(super) fn(&Value) -> Option<Value>, pub(super) &'static str);
 
 pub(super) const FLAG: Notation = Notation(flag, "True");
-pub(super) const TEXT: Notation = Notation(|value| text(value).map(Into::into), "a text");
+pub(super) const TEXT: Notation = Notation(|value| text(value).map(Into::into), "a string");
 pub(super) const TEXTS: Notation =
     Notation(|value| parse_items(value, |item| Some(item.into())), "[one, two]");
 pub(super) const NUMBER: Notation = Notation(|value| number(&text(value)?), "512");

@@ -77,7 +77,9 @@ fn check(host: &Host, args: &Args, compare: CompareFn) -> CheckResult {
     }
 
     if needed.is_empty() {
-        return CheckOutcome::in_sync(format!("iptables already has what {name} asks for"));
+        return CheckOutcome::in_sync(format!(
+            "iptables is already configured as specified by {name}"
+        ));
     }
 
     CheckOutcome::known_change("iptables", "changed", json!({name: needed}), move |host| {
@@ -92,8 +94,13 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
     if args.get("rules").is_none() {
         return Ok(vec![args.clone()]);
     }
-    let bind =
-        |rule| Args::bind(RULE, &[], &Args::default().with("a rule", rule).mapping("a rule")?);
+    let bind = |rule| {
+        Args::bind(
+            RULE,
+            &[],
+            &Args::default().with("an item of rules", rule).mapping("an item of rules")?,
+        )
+    };
     args.list("rules").iter().cloned().map(bind).collect()
 }
 
@@ -218,7 +225,8 @@ impl<'a> FilterTable<'a> {
             "Arch" | "Void" => Ok(format!("/etc/iptables/{program}.rules")),
             "Gentoo" => Ok(format!("/var/lib/{program}/rules-save")),
             other => Err(ArgumentError(format!(
-                "where {other} keeps its rules is not known: give save a path"
+                "no default iptables rules file is known for the OS family {other}; set `save` to \
+                 the path of the file"
             ))),
         }
     }
@@ -247,7 +255,7 @@ fn insert(filter: &FilterTable<'_>) -> CommandsResult {
     let position: isize = filter
         .args
         .integer("position")?
-        .ok_or_else(|| ArgumentError("position is missing".into()))?;
+        .ok_or_else(|| ArgumentError("missing required argument position".into()))?;
 
     // A negative position counts from the end of the chain.
     let position = match usize::try_from(position) {

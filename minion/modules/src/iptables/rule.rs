@@ -70,7 +70,11 @@ pub(super) fn rule_arguments(args: &Args) -> Result<Vec<String>, ArgumentError> 
     }
 
     if rule.words.is_empty() {
-        return Err(ArgumentError("the rule is empty: name at least its jump".into()));
+        return Err(ArgumentError(
+            "the rule is empty; specify at least a target, such as `jump: \
+             ACCEPT`"
+                .into(),
+        ));
     }
 
     Ok(rule.words)

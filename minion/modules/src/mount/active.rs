@@ -45,7 +45,8 @@ impl ActiveMount {
             return Ok(None);
         }
 
-        let listed: Value = output.checked()?.parse().map_err(cannot("understand", "findmnt"))?;
+        let listed: Value =
+            output.checked()?.parse().map_err(cannot("parse the output of", "findmnt"))?;
         Ok(listed["filesystems"].as_array().and_then(|rows| rows.last()).cloned().map(Self))
     }
 

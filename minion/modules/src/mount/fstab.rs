@@ -100,8 +100,12 @@ impl FstabEntry {
             ];
         }
 
-        let unknown =
-            |name| ArgumentError(format!("match_on takes {}, not {name}", FIELDS.join(", ")));
+        let unknown = |name| {
+            ArgumentError(format!(
+                "invalid match_on field {name}; use one of {}",
+                FIELDS.join(", ")
+            ))
+        };
         names
             .iter()
             .map(|name| FIELDS.iter().position(|field| field == name).ok_or_else(|| unknown(name)))

@@ -96,7 +96,8 @@ fn mounted(host: &Host, args: &Args) -> CheckResult {
         Some(active) if !active.matches_device(host, args, &entry.device, name)? => {
             if !may_exist(host, &entry.device)? {
                 return CheckOutcome::missing_prerequisite(format!(
-                    "There is no device {}, so {name} keeps what it has",
+                    "Device {} not found, so the file system that is mounted at {name} was not \
+                     replaced",
                     entry.device
                 ));
             }
@@ -190,7 +191,7 @@ fn desired_entry(host: &Host, args: &Args) -> Result<FstabEntry, FunctionError> 
     let options = checked_line("opts", &args.items("opts")?.join(","))?;
     let device = args
         .non_empty_line("device")?
-        .ok_or_else(|| crate::ArgumentError("device is missing".into()))?;
+        .ok_or_else(|| crate::ArgumentError("missing required argument device".into()))?;
     Ok(FstabEntry {
         device: unescaped(&device),
         mount_point: checked_line("name", &absolute_path_arg(host, args, "name")?)?,

@@ -118,7 +118,7 @@ impl MysqlClient {
             .next()
             .map(str::parse)
             .transpose()
-            .map_err(cannot("understand", "mysql"))
+            .map_err(cannot("parse the output of", "mysql"))
     }
 
     /// Returns a pending change that runs `sql` when it is applied, and reports `changes`.

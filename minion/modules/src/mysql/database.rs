@@ -51,7 +51,8 @@ pub(super) fn absent(host: &Host, args: &Args) -> CheckResult {
 
     if name.eq_ignore_ascii_case("mysql") {
         return Err(saltern_host::ArgumentError(
-            "the database mysql holds the server's users, and stays".into(),
+            "cannot drop the system database mysql, because it contains the server's accounts"
+                .into(),
         )
         .into());
     }

@@ -212,7 +212,10 @@ fn parse_privileges(list: &str) -> Result<Privileges, ArgumentError> {
             " _",
         )?;
         if name.split(' ').any(|part| part == "ON") {
-            return Err(ArgumentError(format!("grant takes privileges only, not {name}")));
+            return Err(ArgumentError(format!(
+                "invalid privilege {name} in grant; list only privileges there, \
+                 and put the object into `database`"
+            )));
         }
 
         // Replace a synonym with the privilege's canonical name.
@@ -246,9 +249,12 @@ fn parse_privileges(list: &str) -> Result<Privileges, ArgumentError> {
 /// character. If it is false, the names may already be quoted, and may follow a routine type such
 /// as `PROCEDURE`.
 fn quote_object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
-    let (database, table) = given
-        .rsplit_once('.')
-        .ok_or_else(|| ArgumentError(format!("database needs its tables, as in {given}.*")))?;
+    let (database, table) = given.rsplit_once('.').ok_or_else(|| {
+        ArgumentError(format!(
+            "invalid database {given}: it must include a table or `*`, as in \
+             {given}.*"
+        ))
+    })?;
     let quoted = |name: &str| match name {
         "*" => name.into(),
         _ if escapes => identifier(name),
@@ -258,7 +264,7 @@ fn quote_object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     let (kind, database) =
         match database.split_once(' ').filter(|_| !escapes && !database.starts_with('`')) {
             Some((kind, database)) => {
-                (checked_word("a kind of routine", kind, "")?.to_uppercase() + " ", database)
+                (checked_word("a routine type", kind, "")?.to_uppercase() + " ", database)
             }
             None => (String::new(), database),
         };
@@ -285,7 +291,7 @@ fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentErr
             }
             _ => {
                 return Err(ArgumentError(format!(
-                    "ssl_option takes SSL, X509, CIPHER, ISSUER and SUBJECT, not {name}"
+                    "invalid ssl_option {name}; use SSL, X509, CIPHER, ISSUER or SUBJECT"
                 )));
             }
         };

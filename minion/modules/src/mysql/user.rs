@@ -152,7 +152,9 @@ fn desired_authentication(
         (None, None) if args.flag("allow_passwordless", false)? => Credential::Hash(String::new()),
         (None, None) => {
             return Err(ArgumentError(
-                "it needs password, password_hash, unix_socket or allow_passwordless".into(),
+                "no authentication method is specified; set password, password_hash, unix_socket \
+                 or allow_passwordless"
+                    .into(),
             )
             .into());
         }

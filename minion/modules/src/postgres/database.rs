@@ -66,7 +66,7 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let PgObject { psql, name, .. } = database;
     CheckOutcome::known_change(
         &format!("Database {name}"),
-        "updated with its content",
+        "updated, including the owner of its objects",
         json!({&name: changes}),
         move |host| {
             // Alter the database itself last. If this run is interrupted, the next run still finds

@@ -43,7 +43,7 @@ impl Privileges {
     fn read(host: &Host, args: &Args, present: bool) -> Result<Self, FunctionError> {
         let kind = args
             .choice("object_type", &OBJECT_TYPES)?
-            .ok_or_else(|| ArgumentError("object_type is missing".into()))?;
+            .ok_or_else(|| ArgumentError("missing required argument object_type".into()))?;
 
         let names = args.items("privileges")?.into_iter().map(|name| name.to_uppercase());
         let names = names.map(|name| {
@@ -52,7 +52,9 @@ impl Privileges {
         let names = names.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() != (kind == "group") {
             return Err(ArgumentError(
-                "a group takes no privileges, and every other object_type needs some".into(),
+                "`privileges` is required for every object_type except group, for which it must \
+                 be omitted"
+                    .into(),
             )
             .into());
         }
@@ -98,7 +100,8 @@ impl Privileges {
                     return Ok(());
                 }
                 Err(FunctionError::Failed(format!(
-                    "{subject} was not {verb}: connect as the role that grants it, with db_user"
+                    "{subject} was not {verb}, because PostgreSQL ignored the statement; set \
+                     db_user to the role that grants the privileges"
                 )))
             },
         )
@@ -117,7 +120,8 @@ impl Privileges {
             .rows(host, &if is_group { self.membership_query() } else { self.acl_query() })?;
         if rows.is_empty() && self.present && !self.selects_all_objects() {
             return Err(FunctionError::Failed(format!(
-                "No {} {} is in the catalog of maintenance_db",
+                "PostgreSQL {} {} not found; check object_name, and that maintenance_db names its \
+                 database",
                 self.kind, self.object
             )));
         }

@@ -76,7 +76,7 @@ impl Psql {
              SELECT coalesce(json_agg(q), '[]') FROM ({query}) q; END;"
         );
         serde_json::from_str(&host.output(&self.0.clone().stdin(sql))?)
-            .map_err(cannot("understand", "psql"))
+            .map_err(cannot("parse the output of", "psql"))
     }
 
     /// Runs `query` in a read-only transaction and returns its last row as a JSON object, or `None`
@@ -220,7 +220,8 @@ pub(super) fn require_unchanged(
     match args.non_empty_line(argument)?.filter(|desired| normalize(desired) != normalize(&current))
     {
         Some(desired) => Err(ArgumentError(format!(
-            "{argument} is {current}, and becomes {desired} only by a dump and a restore"
+            "cannot change {argument} from {current} to {desired}, because PostgreSQL sets it \
+             only at creation; specify the current value, or dump the data and restore it"
         ))),
         None => Ok(()),
     }

@@ -61,7 +61,7 @@ fn sleep(_: Context, args: Args) -> BoxFuture<'static, FunctionResult> {
     async move {
         let length = args
             .seconds("length")?
-            .ok_or_else(|| FunctionError::Failed("length is missing".into()))?;
+            .ok_or_else(|| FunctionError::Failed("missing required argument length".into()))?;
         tokio::time::sleep(length).await;
         Ok(json!(true).into())
     }

@@ -158,7 +158,12 @@ fn check_pillar(host: &Host, args: &Args) -> CheckResult {
     }
 
     if failed.is_empty() && passed.is_empty() {
-        return Err(ArgumentError("it names no key to check".into()).into());
+        return Err(ArgumentError(
+            "no pillar key to check; set at least one of present, boolean, \
+             integer, string, listing and dictionary"
+                .into(),
+        )
+        .into());
     }
 
     let show_passed = args.flag("verbose", false)? && !passed.is_empty();

@@ -162,5 +162,5 @@ fn check_pillar_verifies_keys_and_types() {
         json!({"name": "x", "listing": "key"}),
         "is not <class 'list'>",
     );
-    host.assert_fails("test.check_pillar", json!({"name": "x"}), "it names no key to check");
+    host.assert_fails("test.check_pillar", json!({"name": "x"}), "no pillar key to check");
 }

@@ -216,7 +216,11 @@ fn docker(host: &Sandbox) {
         json!({"old": ["FROM=state"], "new": ["FROM=image"]})
     );
 
-    host.assert_fails("docker_container.absent", json!({"name": "web"}), "has to be stopped first");
+    host.assert_fails(
+        "docker_container.absent",
+        json!({"name": "web"}),
+        "must be stopped before it can be removed",
+    );
     host.assert_converges("docker_container.stopped", json!({"name": "web"}));
     host.assert_converges("docker_container.absent", json!({"name": "web"}));
 }

@@ -114,7 +114,7 @@ fn host_names_and_mail_aliases_are_added_and_removed() {
     host.assert_fails_unchanged(
         "host.present",
         json!({"name": "b", "ip": "c"}),
-        "ip has to be an IP address",
+        "expected an IPv4 or IPv6 address",
     );
     host.assert_in_sync("alias.present", json!({"name": "a", "target": ["b", "c"]}));
     host.assert_converges("alias.absent", json!({"name": "a"}));
@@ -146,7 +146,7 @@ fn a_hashed_host_is_found_again() {
     host.assert_fails_unchanged(
         "ssh_known_hosts.absent",
         json!({"name": "a", "config": "b"}),
-        "without a user, config has to be absolute",
+        "config must be an absolute path",
     );
 }
 

@@ -50,7 +50,7 @@ fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
     host.assert_fails_unchanged(
         "ssh_auth.manage",
         with(&only, json!({"ssh_keys": null})),
-        "write [] to remove every key",
+        "use [] to remove all keys",
     );
     assert_eq!(
         host.assert_converges("ssh_auth.manage", only.clone()),
@@ -69,16 +69,16 @@ fn authorized_keys_are_added_updated_and_removed_and_other_lines_stay() {
     for (overrides, expected_error) in [
         (json!({"user": "nonesuch"}), "User nonesuch does not exist"),
         (json!({"comment": "a\nssh-rsa EEEE"}), "must be a single line"),
-        (json!({"options": ["ssh-rsa EEEE"]}), "or its options lack quotes"),
-        (json!({"name": "A!"}), "is no public key in Base64"),
-        (json!({"enc": "rot13"}), "is no type of key"),
+        (json!({"options": ["ssh-rsa EEEE"]}), "options with spaces are quoted"),
+        (json!({"name": "A!"}), "check that the key is complete Base64"),
+        (json!({"enc": "rot13"}), "set enc to a key type"),
         (json!({"source": "salt://none"}), "No keys detected in"),
     ] {
         host.assert_fails_unchanged("ssh_auth.present", with(&key, overrides), expected_error);
     }
 
     host.sh("rm -r ada");
-    host.assert_fails_unchanged("ssh_auth.present", key, "is not there: make it first");
+    host.assert_fails_unchanged("ssh_auth.present", key, "not found; create it first");
 }
 
 #[test]

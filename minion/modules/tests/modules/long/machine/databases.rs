@@ -51,14 +51,14 @@ fn postgres_roles(machine: &Sandbox) {
     machine.assert_fails(
         "postgres_database.present",
         with(&as_ada, json!({"encoding": "LATIN2"})),
-        "only by a dump and a restore",
+        "because PostgreSQL sets it only at creation",
     );
     let foreign_database =
         json!({"object_name": "shop", "object_type": "database", "privileges": ["create"]});
     machine.assert_fails(
         "postgres_privileges.present",
         with(&as_ada, foreign_database),
-        "connect as the role that grants it",
+        "set db_user to the role that grants",
     );
     machine.assert_converges("postgres_database.absent", as_ada);
 }
@@ -107,7 +107,7 @@ fn postgres_privileges(machine: &Sandbox) {
     machine.assert_fails(
         "postgres_privileges.present",
         grant_on("table", "nonesuch", "all"),
-        "is in the catalog of maintenance_db",
+        "not found; check object_name",
     );
     machine.assert_converges("postgres_user.absent", json!({"name": HOSTILE}));
 }
@@ -218,7 +218,7 @@ fn mariadb_gets_users_databases_and_grants() {
         machine.assert_fails(
             "mysql_grants.present",
             tls(json!({"TLS": true})),
-            "ssl_option takes SSL",
+            "invalid ssl_option",
         );
         machine.assert_converges("mysql_grants.present", tls(json!({"SUBJECT": "/CN=a"})));
         machine.assert_fails("mysql_database.present", as_user, "Access denied");

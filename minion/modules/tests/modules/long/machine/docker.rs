@@ -45,7 +45,7 @@ fn images(machine: &Sandbox) {
     machine.assert_fails(
         "docker_image.present",
         json!({"name": "other", "load": "salt://two"}),
-        "or save only one image",
+        "or an archive with exactly one image",
     );
     machine.sh("docker rmi localhost:5000/app:1");
 }
@@ -71,9 +71,9 @@ fn containers(machine: &Sandbox) {
 
     // An invalid new configuration must leave the existing container running.
     for (mistake, expected_error) in [
-        (json!({"memory": 1}), "Docker answers 400"),
+        (json!({"memory": 1}), "rejected the request with HTTP status 400"),
         (json!({"image": "localhost:5000/nonesuch"}), "not found"),
-        (json!({"networks": ["nonesuch"]}), "add a docker_network.present"),
+        (json!({"networks": ["nonesuch"]}), "create it first with a docker_network.present"),
     ] {
         machine.assert_fails(running, with(&web, mistake), expected_error);
         machine.assert_in_sync(running, web.clone());
@@ -132,9 +132,13 @@ fn networks(machine: &Sandbox) {
     machine.assert_fails(
         "docker_network.present",
         with(&back, json!({"subnet": "nonsense"})),
-        "Docker answers",
+        "The Docker daemon rejected the request",
     );
     machine.assert_in_sync("docker_container.running", db);
     machine.assert_converges("docker_network.absent", json!({"name": "back"}));
-    machine.assert_fails("docker_network.absent", json!({"name": "bridge"}), "is the daemon's own");
+    machine.assert_fails(
+        "docker_network.absent",
+        json!({"name": "bridge"}),
+        "it is built into Docker",
+    );
 }

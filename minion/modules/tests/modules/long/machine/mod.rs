@@ -381,7 +381,7 @@ fn systemd_restarts_reloads_and_masks() {
         machine.sh("truncate -s 1M disk; mkswap -q -L 'a b' disk");
         assert_eq!(machine.call("disk.blkid @/disk")[machine.real_path("/disk")]["LABEL"], "a b");
         machine.assert_converges("locale.present", json!({"name": "de_DE ISO-8859-1"}));
-        machine.assert_fails("locale.present", json!({"name": "tlh"}), "There is no locale tlh");
+        machine.assert_fails("locale.present", json!({"name": "tlh"}), "Locale tlh not found");
     });
 }
 
@@ -459,7 +459,7 @@ fn accounts_are_added_changed_and_removed() {
         machine.assert_fails(
             "ssh_known_hosts.present",
             with(&known_host, json!({"fingerprint": "00:11"})),
-            "shows no such key",
+            "did not offer a matching SSH host key",
         );
         machine.assert_converges(
             "ssh_known_hosts.present",

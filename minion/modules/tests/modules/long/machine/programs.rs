@@ -93,7 +93,7 @@ fn mounts(machine: &Sandbox) {
     machine.assert_fails(
         "mount.mounted",
         with(&tmpfs, json!({"device": "LABEL=nonesuch"})),
-        "keeps what it has",
+        "was not replaced",
     );
 
     // A bind mount replaces the tmpfs, and is then replaced by another bind mount.
