@@ -31,8 +31,6 @@ pub type CheckResult = Result<CheckOutcome, FunctionError>;
 pub struct StateFunction {
     /// The function's name, as `module.function`.
     pub name: &'static str,
-    /// A short description of what the function ensures.
-    pub doc: &'static str,
     /// The function's parameters.
     pub parameters: &'static [Parameter],
     /// The function's check phase.
@@ -69,11 +67,10 @@ impl StateFunction {
     /// Creates a state function that does not react to `watch`.
     pub const fn new(
         name: &'static str,
-        doc: &'static str,
         parameters: &'static [Parameter],
         check: CheckFn,
     ) -> Self {
-        Self { name, doc, parameters, check, watch: None }
+        Self { name, parameters, check, watch: None }
     }
 
     /// Sets the check to run when a watched state has changed.

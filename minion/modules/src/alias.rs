@@ -15,14 +15,12 @@ const FILE: &str = "/etc/aliases";
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "alias.absent",
-        doc: "There is no such mail alias.",
         parameters: parameters!("name"),
         check: |host, args| check_alias(host, args, None),
         watch: None,
     },
     StateFunction {
         name: "alias.present",
-        doc: "Mail for name goes to target, which may be a list.",
         parameters: parameters!("name, target"),
         check: |host, args| {
             check_alias(

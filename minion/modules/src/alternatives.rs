@@ -11,25 +11,21 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "alternatives.auto",
-        "The name follows the highest priority.",
         parameters!("name"),
         auto,
     ),
     StateFunction::new(
         "alternatives.install",
-        "A path is an alternative for a name.",
         parameters!("name, link, path, priority"),
         install,
     ),
     StateFunction::new(
         "alternatives.remove",
-        "A path is no alternative for a name.",
         parameters!("name, path"),
         remove,
     ),
     StateFunction::new(
         "alternatives.set",
-        "The name leads to this path.",
         parameters!("name, path"),
         set,
     ),

@@ -9,7 +9,6 @@ use saltern_wire::{Map, Value};
 
 pub(crate) const STATES: &[StateFunction] = &[StateFunction::new(
     "debconf.set",
-    "The questions of a package have these answers, each with type and value.",
     parameters!("name, data, **kwargs"),
     |host, args| CheckOutcome::or_missing_prerequisite(set(host, args)),
 )];

@@ -9,7 +9,6 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "gem.installed",
-        "A gem is installed, in a version that meets the requirement.",
         parameters!(
             "name, ruby=None, gem_bin=None, user=None, version=None, rdoc=False, ri=False, \
              pre_releases=False, proxy=None, source=None"
@@ -18,7 +17,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "gem.removed",
-        "No version of a gem is installed.",
         parameters!("name, ruby=None, user=None, gem_bin=None"),
         |host, args| CheckOutcome::or_missing_prerequisite(removed(host, args)),
     ),

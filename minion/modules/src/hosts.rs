@@ -13,20 +13,17 @@ const FILE: &str = "/etc/hosts";
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "host.absent",
-        doc: "/etc/hosts does not give this name to these addresses.",
         parameters: parameters!("name, ip"),
         check: |host, args| check_host(host, args, false),
         watch: None,
     },
     StateFunction::new(
         "host.only",
-        "/etc/hosts gives this address exactly these names.",
         parameters!("name, hostnames"),
         only,
     ),
     StateFunction {
         name: "host.present",
-        doc: "/etc/hosts gives this name to these addresses; with clean, to no other.",
         parameters: parameters!("name, ip, comment='', clean=False"),
         check: |host, args| check_host(host, args, true),
         watch: None,

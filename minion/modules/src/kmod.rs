@@ -9,13 +9,11 @@ use std::path::Path;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "kmod.absent",
-        "Modules of the kernel are not loaded; with persist, not after a boot either.",
         parameters!("name, persist=False, comment=True, mods=None"),
         |host, args| check_modules(host, args, false),
     ),
     StateFunction::new(
         "kmod.present",
-        "Modules of the kernel are loaded; with persist, also after a boot.",
         parameters!("name, persist=False, mods=None"),
         |host, args| check_modules(host, args, true),
     ),

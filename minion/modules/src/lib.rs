@@ -1,12 +1,14 @@
 //! Salt's execution functions and state functions, with Salt's names and result formats. Each Salt
 //! module is one file or directory.
 //!
-//! An execution function has an entry in the [`catalog`], with its summary, parameters and flags,
+//! An execution function has an entry in the [`catalog`], with its parameters and flags,
 //! and an implementation in its module's `FUNCTIONS`. Some entries, such as `mine.get` and
 //! `state.apply`, name the agent or the state engine as their [`Runner`] and are implemented there.
 //!
 //! A [`StateFunction`] checks the host through a [`Host`], and applies changes through a
 //! [`HostMut`]. All state functions are listed in [`STATES`].
+//!
+//! Both kinds are documented in `ops/docs/reference`, and [`documentation`] embeds those pages.
 //!
 //! **Invariant.** An unknown function or an invalid argument produces a failed return with a
 //! message. It is never an error of the minion itself.
@@ -25,6 +27,7 @@ mod cron;
 mod debconf;
 mod disk;
 mod docker;
+pub mod documentation;
 mod file;
 mod gem;
 mod git;
@@ -74,8 +77,8 @@ const RETCODE_UNAVAILABLE: i32 = 254;
 /// An earlier state of the same run may install that server. If the server does not respond, a dry
 /// run therefore reports a missing prerequisite, and a real run fails.
 macro_rules! server_state {
-    ($name:literal, $doc:literal, $parameters:expr, $check:expr $(,)?) => {
-        saltern_host::StateFunction::new($name, $doc, $parameters, |host, args| {
+    ($name:literal, $parameters:expr, $check:expr $(,)?) => {
+        saltern_host::StateFunction::new($name, $parameters, |host, args| {
             saltern_host::CheckOutcome::or_missing_prerequisite($check(host, args))
         })
     };

@@ -16,14 +16,12 @@ const SUPPORTED: &str = "/usr/share/i18n/SUPPORTED";
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "locale.present",
-        doc: "A locale is compiled: `de_DE.UTF-8`, or with its character map, `de_DE ISO-8859-1`.",
         parameters: parameters!("name"),
         check: present,
         watch: None,
     },
     StateFunction {
         name: "locale.system",
-        doc: "LANG is this locale for the whole host.",
         parameters: parameters!("name"),
         check: system,
         watch: None,

@@ -16,7 +16,6 @@ use serde_json::json;
 
 const RUN: StateFunction = StateFunction {
     name: "module.run",
-    doc: "Runs execution functions.",
     parameters: parameters!("name, **kwargs"),
     check: check_run,
     watch: Some(check_run),
@@ -24,7 +23,6 @@ const RUN: StateFunction = StateFunction {
 
 const WAIT: StateFunction = StateFunction {
     name: "module.wait",
-    doc: "Runs execution functions when a watched state has changed.",
     check: |_, _| CheckOutcome::in_sync(""),
     ..RUN
 };

@@ -23,7 +23,6 @@ const KEY_TYPE_PREFIXES: [&str; 4] = ["ssh-", "ecdsa-", "sk-", "rsa-sha2-"];
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "ssh_auth.absent",
-        "A user's authorized_keys lacks this key, or those of a source.",
         parameters!(
             "name, user, enc='ssh-rsa', comment='', source='', options=None, \
              config='.ssh/authorized_keys', fingerprint_hash_type=None"
@@ -35,7 +34,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "ssh_auth.manage",
-        "A user's authorized_keys has these keys and no other.",
         parameters!(
             "name, ssh_keys, user, enc='ssh-rsa', comment='', source='', options=None, \
              config='.ssh/authorized_keys', fingerprint_hash_type=None, **kwargs"
@@ -44,7 +42,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "ssh_auth.present",
-        "A user's authorized_keys has this key, or those of a source.",
         parameters!(
             "name, user, enc='ssh-rsa', comment='', source='', options=None, \
              config='.ssh/authorized_keys', fingerprint_hash_type=None, **kwargs"

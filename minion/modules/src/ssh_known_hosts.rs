@@ -21,15 +21,12 @@ use std::path::{Path, PathBuf};
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "ssh_known_hosts.absent",
-        doc: "known_hosts has no key of this host.",
         parameters: parameters!("name, user=None, config=None"),
         check: absent,
         watch: None,
     },
     StateFunction {
         name: "ssh_known_hosts.present",
-        doc: "known_hosts has the given key of this host, the one with a fingerprint, \
-              or those that the host shows.",
         parameters: parameters!(
             "name, user=None, fingerprint=None, key=None, port=None, enc=None, config=None, \
              hash_known_hosts=True, timeout=5, fingerprint_hash_type=None"

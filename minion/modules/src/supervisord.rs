@@ -13,14 +13,12 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "supervisord.dead",
-        "A program of supervisord does not run.",
         parameters!("name, user=None, conf_file=None, bin_env=None, **kwargs"),
         |host, args| CheckOutcome::or_missing_prerequisite(dead(host, args)),
     )
     .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(dead(host, args))),
     StateFunction::new(
         "supervisord.running",
-        "A program of supervisord runs. It is restarted when a watched state changes.",
         parameters!(
             "name, restart=False, update=False, user=None, conf_file=None, bin_env=None, **kwargs"
         ),

@@ -1,8 +1,8 @@
 //! The `sys.*` functions, which list and document the execution and state functions of this minion.
 
 use super::{Args, Context, Function, FunctionResult, all_states};
-use saltern_wire::catalog::{self, Entry};
-use saltern_wire::{Map, Value};
+use crate::documentation::Kind;
+use saltern_wire::{Value, catalog};
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -22,14 +22,15 @@ fn is_selected(name: &str, filters: &[String]) -> bool {
     filters.is_empty() || filters.iter().any(selects)
 }
 
-fn doc(_: &Context, args: &Args) -> FunctionResult {
+/// Returns the documentation of the selected functions of one `kind`, by name.
+fn selected_documentation(kind: Kind, args: &Args) -> FunctionResult {
     let filters = args.rest_texts()?;
-    let page = |entry: &Entry| format!("{}\n\n    {}\n", entry.summary, entry.usage());
-    let pages: Map = catalog::all()
-        .filter(|entry| is_selected(entry.name, &filters))
-        .map(|entry| (entry.name.to_owned(), Value::String(page(entry))))
-        .collect();
-    Ok(Value::Object(pages).into())
+    let selected = kind.sections().filter(|section| is_selected(section.name, &filters));
+    Ok(selected.map(|section| (section.name, section.text)).collect::<Value>().into())
+}
+
+fn doc(_: &Context, args: &Args) -> FunctionResult {
+    selected_documentation(Kind::Execution, args)
 }
 
 fn list_functions(_: &Context, args: &Args) -> FunctionResult {
@@ -40,12 +41,7 @@ fn list_functions(_: &Context, args: &Args) -> FunctionResult {
 }
 
 fn state_doc(_: &Context, args: &Args) -> FunctionResult {
-    let filters = args.rest_texts()?;
-    let states = all_states().filter(|state| is_selected(state.name, &filters));
-    Ok(states
-        .map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage())))
-        .collect::<Value>()
-        .into())
+    selected_documentation(Kind::State, args)
 }
 
 fn list_state_functions(_: &Context, args: &Args) -> FunctionResult {

@@ -23,7 +23,6 @@ const FILE_HEADER: &str = "#\n# Kernel sysctl configuration\n#\n";
 
 pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "sysctl.present",
-    doc: "A setting of the kernel has this value, now and after a boot.",
     parameters: parameters!("name, value, config=None"),
     check: present,
     watch: None,

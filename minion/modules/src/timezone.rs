@@ -25,7 +25,6 @@ const ZONE_NAME_CHARS: &str = "/_+-";
 
 pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "timezone.system",
-    doc: "The host has this time zone; with utc, its hardware clock runs in UTC.",
     parameters: parameters!("name, utc=True"),
     check: system,
     watch: None,

@@ -23,13 +23,11 @@ use std::path::Path;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "webutil.user_absent",
-        "An htpasswd file does not have this user.",
         parameters!("name, htpasswd_file=None, runas=None"),
         absent,
     ),
     StateFunction::new(
         "webutil.user_exists",
-        "An htpasswd file has this user; with update, with this password.",
         parameters!(
             "name, password=None, htpasswd_file=None, options='', force=False, runas=None, \
              update=False"

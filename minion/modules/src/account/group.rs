@@ -13,14 +13,12 @@ use std::collections::BTreeSet;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "group.absent",
-        doc: "A group does not exist.",
         parameters: parameters!("name, local=False"),
         check: absent,
         watch: None,
     },
     StateFunction {
         name: "group.present",
-        doc: "A group exists, with exactly members, or with addusers and without delusers.",
         parameters: parameters!(
             "name, gid=None, system=False, addusers=None, delusers=None, members=None, \
              non_unique=False, local=False"

@@ -21,16 +21,12 @@ use std::path::Path;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "user.absent",
-        doc: "A user does not exist. purge removes the home directory too, \
-              force also a user that is logged in.",
         parameters: parameters!("name, purge=False, force=False, local=False"),
         check: absent,
         watch: None,
     },
     StateFunction {
         name: "user.present",
-        doc: "A user exists, with the given attributes. \
-              As in Salt, loginclass and win_* mean nothing on Linux.",
         parameters: parameters!(
             "name, uid=None, gid=None, usergroup=None, groups=None, optional_groups=None, \
              remove_groups=True, home=None, createhome=True, persist_home=False, password=None, \

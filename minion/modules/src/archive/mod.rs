@@ -21,7 +21,6 @@ use std::path::{Path, PathBuf};
 
 pub(super) const STATES: &[StateFunction] = &[StateFunction {
     name: "archive.extracted",
-    doc: "Unpacks a tar or zip file into a directory, unless all its members are there.",
     parameters: parameters!(
         "name, source, source_hash=None, source_hash_name=None, source_hash_update=False, \
          skip_files_list_verify=False, skip_verify=False, password=None, options=None, \

@@ -16,7 +16,6 @@ use serde_json::json;
 
 const RUN: StateFunction = StateFunction {
     name: "cmd.run",
-    doc: "Runs a command in a shell.",
     parameters: parameters!(
         "name, cwd=None, root=None, runas=None, password=None, shell=None, env=None, \
          prepend_path=None, stateful=False, output_loglevel='debug', hide_output=False, \
@@ -29,7 +28,6 @@ const RUN: StateFunction = StateFunction {
 
 const SCRIPT: StateFunction = StateFunction {
     name: "cmd.script",
-    doc: "Fetches a script and runs it.",
     parameters: parameters!(
         "name, source=None, template=None, cwd=None, runas=None, password=None, shell=None, \
          env=None, stateful=False, timeout=None, use_vt=False, output_loglevel='debug', \
@@ -42,7 +40,6 @@ const SCRIPT: StateFunction = StateFunction {
 
 const WAIT: StateFunction = StateFunction {
     name: "cmd.wait",
-    doc: "Runs a command when a watched state has changed.",
     check: |_, _| CheckOutcome::in_sync(""),
     ..RUN
 };
@@ -53,7 +50,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     WAIT,
     StateFunction {
         name: "cmd.wait_script",
-        doc: "Runs a script when a watched state has changed.",
         check: WAIT.check,
         ..SCRIPT
     },

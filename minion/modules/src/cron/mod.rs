@@ -23,29 +23,24 @@ use table::{CronJob, Crontab};
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "cron.absent",
-        doc: "A job is not in a user's crontab.",
         parameters: parameters!("name, user='root', identifier=False, special=None, **kwargs"),
         check: |host, args| check(host, args, "Cron", remove_job),
         watch: None,
     },
     StateFunction {
         name: "cron.env_absent",
-        doc: "A variable is not in a user's crontab.",
         parameters: parameters!("name, user='root'"),
         check: |host, args| check(host, args, "Cron env", remove_variable),
         watch: None,
     },
     StateFunction {
         name: "cron.env_present",
-        doc: "A variable is set in a user's crontab.",
         parameters: parameters!("name, value=None, user='root'"),
         check: |host, args| check(host, args, "Cron env", set_variable),
         watch: None,
     },
     StateFunction {
         name: "cron.present",
-        doc: "A job is in a user's crontab. A time may be `random`, \
-              or `10:20` for a random one between these.",
         parameters: parameters!(
             "name, user='root', minute='*', hour='*', daymonth='*', month='*', dayweek='*', \
              comment=None, commented=False, identifier=False, special=None"

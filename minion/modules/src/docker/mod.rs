@@ -21,20 +21,17 @@ use saltern_host::{CheckOutcome, StateFunction, parameters};
 pub const STATES: &[StateFunction] = &[
     server_state!(
         "docker_container.absent",
-        "There is no such container.",
         parameters!("name, force=False"),
         container::absent
     ),
     server_state!(
         "docker_container.running",
-        "A container runs, with this image and these settings. One that has others is replaced.",
         &settings::PARAMETERS,
         container::running,
     )
     .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(container::on_watch(host, args))),
     server_state!(
         "docker_container.stopped",
-        "Containers do not run.",
         parameters!(
             "name=None, containers=None, shutdown_timeout=None, unpause=False, \
              error_on_absent=True, **kwargs"
@@ -44,14 +41,11 @@ pub const STATES: &[StateFunction] = &[
     .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(container::stopped(host, args))),
     server_state!(
         "docker_image.absent",
-        "There are no such images.",
         parameters!("name=None, images=None, force=False"),
         image::absent
     ),
     server_state!(
         "docker_image.present",
-        "An image is there: pulled, built or loaded. \
-         With force, or when a watched state changes, that is done anew.",
         parameters!(
             "name, tag=None, build=None, load=None, force=False, insecure_registry=False, \
              client_timeout=60, dockerfile=None, kwargs=None"
@@ -66,14 +60,11 @@ pub const STATES: &[StateFunction] = &[
     }),
     server_state!(
         "docker_network.absent",
-        "There is no such network.",
         parameters!("name"),
         network::absent
     ),
     server_state!(
         "docker_network.present",
-        "A network exists with these settings and containers. \
-         One that has other settings is replaced.",
         parameters!(
             "name, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
              containers=None, reconnect=True, driver=None, options=None, driver_opt=None, \

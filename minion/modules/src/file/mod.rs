@@ -41,19 +41,16 @@ use std::path::Path;
 pub(super) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "file.absent",
-        "Removes a file, a link or a whole directory.",
         parameters!("name, **kwargs"),
         paths::absent,
     ),
     StateFunction::new(
         "file.accumulated",
-        "Collects text for a later file.managed or file.blockreplace of the same run.",
         parameters!("name, filename, text, **kwargs"),
         accumulated::check,
     ),
     StateFunction::new(
         "file.append",
-        "Adds text at the end of a file, unless it is in there.",
         parameters!(
             "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
              sources=None, source_hashes=None, defaults=None, context=None, \
@@ -63,7 +60,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.blockreplace",
-        "Keeps the text between two markers.",
         parameters!(
             "name, marker_start='#-- start managed zone --', marker_end='#-- end managed zone --', \
              source=None, source_hash=None, template='jinja', sources=None, source_hashes=None, \
@@ -75,13 +71,11 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.comment",
-        "Turns the lines that match into comments.",
         parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
         lines::comment,
     ),
     StateFunction::new(
         "file.copy",
-        "Copies a file or directory of the host, unless the copy is there.",
         parameters!(
             "name, source, force=False, makedirs=False, preserve=False, user=None, group=None, \
              mode=None, dir_mode=None, subdir=False, **kwargs"
@@ -90,7 +84,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.directory",
-        "Keeps a directory with its owner and mode, and those of its content.",
         parameters!(
             "name, user=None, group=None, recurse=None, max_depth=None, dir_mode=None, \
              file_mode=None, makedirs=False, clean=False, exclude_pat=None, follow_symlinks=False, \
@@ -100,13 +93,11 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.exists",
-        "Fails unless the path exists.",
         parameters!("name, **kwargs"),
         paths::exists,
     ),
     StateFunction::new(
         "file.keyvalue",
-        "Keeps the values of keys in a file with one on each line.",
         parameters!(
             "name, key=None, value=None, key_values=None, separator='=', \
              append_if_not_found=False, prepend_if_not_found=False, search_only=False, \
@@ -118,7 +109,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.line",
-        "Ensures, inserts, replaces or deletes one line.",
         parameters!(
             "name, content=None, match=None, mode=None, location=None, before=None, after=None, \
              show_changes=True, backup=False, quiet=False, indent=True, create=False, user=None, \
@@ -128,7 +118,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.managed",
-        "Keeps a file with its content, owner and mode.",
         parameters!(
             "name, source=None, source_hash='', source_hash_name=None, keep_source=True, \
              user=None, group=None, mode=None, attrs=None, template=None, makedirs=False, \
@@ -146,13 +135,11 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.missing",
-        "Fails if the path exists.",
         parameters!("name, **kwargs"),
         paths::missing,
     ),
     StateFunction::new(
         "file.prepend",
-        "Adds text at the beginning of a file, unless it is in there.",
         parameters!(
             "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
              sources=None, source_hashes=None, defaults=None, context=None, header=None, \
@@ -162,7 +149,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.recurse",
-        "Keeps a directory equal to one of the state tree.",
         parameters!(
             "name, source, keep_source=True, clean=False, user=None, group=None, dir_mode=None, \
              file_mode=None, sym_mode=None, template=None, context=None, replace=True, \
@@ -173,13 +159,11 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.rename",
-        "Moves a file or directory, if it is still there.",
         parameters!("name, source, force=False, makedirs=False, **kwargs"),
         paths::rename,
     ),
     StateFunction::new(
         "file.replace",
-        "Replaces what a regular expression matches.",
         parameters!(
             "name, pattern, repl, count=0, flags=8, bufsize=1, append_if_not_found=False, \
              prepend_if_not_found=False, not_found_content=None, backup='.bak', show_changes=True, \
@@ -189,7 +173,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.serialize",
-        "Keeps data in a file, as YAML or JSON.",
         parameters!(
             "name, dataset=None, dataset_pillar=None, user=None, group=None, mode=None, backup='', \
              makedirs=False, show_changes=True, create=True, merge_if_exists=False, encoding=None, \
@@ -200,7 +183,6 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.symlink",
-        "Keeps a symbolic link.",
         parameters!(
             "name, target, force=False, backupname=None, makedirs=False, user=None, group=None, \
              mode=None, atomic=False, disallow_copy_and_unlink=False, \
@@ -210,13 +192,11 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new(
         "file.touch",
-        "Sets the times of a file, and makes it if it is not there.",
         parameters!("name, atime=None, mtime=None, makedirs=False"),
         paths::touch,
     ),
     StateFunction::new(
         "file.uncomment",
-        "Takes the comment sign from the lines that match.",
         parameters!("name, regex, char='#', backup='.bak'"),
         lines::uncomment,
     ),

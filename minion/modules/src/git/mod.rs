@@ -12,7 +12,6 @@ use crate::{Args, FunctionError, Host, StateFunction, parameters};
 pub(super) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "git.cloned",
-        doc: "Clones a repository once, and keeps it on a branch without fetching.",
         parameters: parameters!(
             "name, target, branch=None, user=None, password=None, identity=None, https_user=None, \
              https_pass=None, output_encoding=None"
@@ -22,7 +21,6 @@ pub(super) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "git.config_set",
-        doc: "Sets a key in the configuration of a repository or a user.",
         parameters: parameters!(
             "name, value=None, multivar=None, repo=None, user=None, password=None, \
              output_encoding=None, global=False"
@@ -32,7 +30,6 @@ pub(super) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "git.config_unset",
-        doc: "Removes the keys that match from the configuration of a repository or a user.",
         parameters: parameters!(
             "name, value_regex=None, repo=None, user=None, password=None, output_encoding=None, \
              global=False, all=False"
@@ -42,7 +39,6 @@ pub(super) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "git.latest",
-        doc: "Clones a repository and keeps it at a branch, tag or commit of its remote.",
         parameters: parameters!(
             "name, target, rev='HEAD', branch=None, user=None, password=None, update_head=True, \
              force_checkout=False, force_clone=False, force_fetch=False, force_reset=False, \

@@ -14,7 +14,6 @@ use serde_json::json;
 
 const OPTIONS_ABSENT: StateFunction = StateFunction {
     name: "ini.options_absent",
-    doc: "Removes options from an INI file.",
     parameters: parameters!("name, sections=None, separator='=', encoding=None"),
     check: |host, args| check(host, args, options_absent),
     watch: None,
@@ -24,7 +23,6 @@ pub(super) const STATES: &[StateFunction] = &[
     OPTIONS_ABSENT,
     StateFunction {
         name: "ini.options_present",
-        doc: "Sets options in an INI file; with strict=True it removes all others.",
         parameters: parameters!(
             "name, sections=None, separator='=', strict=False, encoding=None, no_spaces=False"
         ),
@@ -33,13 +31,11 @@ pub(super) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "ini.sections_absent",
-        doc: "Removes sections from an INI file.",
         check: |host, args| check(host, args, sections_absent),
         ..OPTIONS_ABSENT
     },
     StateFunction {
         name: "ini.sections_present",
-        doc: "Adds sections to an INI file.",
         check: |host, args| check(host, args, sections_present),
         ..OPTIONS_ABSENT
     },

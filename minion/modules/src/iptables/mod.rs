@@ -22,31 +22,28 @@ const RULE: &[Parameter] = parameters!("name, table='filter', family='ipv4', **k
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "iptables.append",
-        "A chain has this rule; a new one goes last.",
         RULE,
         |host, args| check(host, args, append),
     ),
-    StateFunction::new("iptables.chain_absent", "There is no such chain.", CHAIN, |host, args| {
+    StateFunction::new("iptables.chain_absent", CHAIN, |host, args| {
         check(host, args, chain_absent)
     }),
-    StateFunction::new("iptables.chain_present", "There is such a chain.", CHAIN, |host, args| {
+    StateFunction::new("iptables.chain_present", CHAIN, |host, args| {
         check(host, args, chain_present)
     }),
-    StateFunction::new("iptables.delete", "A chain lacks this rule.", RULE, |host, args| {
+    StateFunction::new("iptables.delete", RULE, |host, args| {
         check(host, args, delete)
     }),
-    StateFunction::new("iptables.flush", "A chain or a table has no rules.", RULE, |host, args| {
+    StateFunction::new("iptables.flush", RULE, |host, args| {
         check(host, args, flush)
     }),
     StateFunction::new(
         "iptables.insert",
-        "A chain has this rule; a new one goes to position.",
         RULE,
         |host, args| check(host, args, insert),
     ),
     StateFunction::new(
         "iptables.set_policy",
-        "A built-in chain has this policy.",
         RULE,
         |host, args| check(host, args, set_policy),
     ),

@@ -20,8 +20,6 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction::new(
         "mount.mounted",
-        "A file system is mounted with these options, and stands in fstab. \
-         It is remounted when a watched state changes.",
         parameters!(
             "name, device, fstype, mkmnt=False, opts='defaults', dump=0, pass_num=0, \
              config='/etc/fstab', persist=True, mount=True, user=None, match_on='auto', \
@@ -35,7 +33,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     .on_watch(remount_on_watch),
     StateFunction::new(
         "mount.unmounted",
-        "Nothing is mounted at a path; with persist, fstab has no entry for it.",
         parameters!("name, device=None, config='/etc/fstab', persist=False, user=None, **kwargs"),
         unmounted,
     )

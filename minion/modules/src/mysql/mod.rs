@@ -13,19 +13,16 @@ use saltern_host::{StateFunction, parameters};
 pub const STATES: &[StateFunction] = &[
     server_state!(
         "mysql_database.absent",
-        "There is no such database.",
         parameters!("name, **connection_args"),
         database::absent,
     ),
     server_state!(
         "mysql_database.present",
-        "A database exists, with this character set and collation.",
         parameters!("name, character_set=None, collate=None, **connection_args"),
         database::present,
     ),
     server_state!(
         "mysql_grants.absent",
-        "A user lacks these privileges on a database or table.",
         parameters!(
             "name, grant=None, database=None, user=None, host='localhost', grant_option=False, \
              escape=True, **connection_args"
@@ -34,7 +31,6 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "mysql_grants.present",
-        "A user has these privileges on a database or table.",
         parameters!(
             "name, grant=None, database=None, user=None, host='localhost', grant_option=False, \
              escape=True, revoke_first=False, ssl_option=False, **connection_args"
@@ -43,13 +39,11 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "mysql_user.absent",
-        "There is no such user.",
         parameters!("name, host='localhost', **connection_args"),
         user::absent,
     ),
     server_state!(
         "mysql_user.present",
-        "A user exists, with this password.",
         parameters!(
             "name, host='localhost', password=None, password_hash=None, allow_passwordless=False, \
              unix_socket=False, password_column=None, auth_plugin='mysql_native_password', \

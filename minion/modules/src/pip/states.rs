@@ -12,7 +12,6 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "pip.installed",
-        doc: "Python packages are installed, in bin_env or for the host's python3.",
         parameters: parameters!(
             "name, pkgs=None, pip_bin=None, requirements=None, bin_env=None, use_wheel=False, \
              no_use_wheel=False, log=None, proxy=None, timeout=None, editable=None, \
@@ -28,7 +27,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "pip.removed",
-        doc: "A Python package is not installed.",
         parameters: parameters!(
             "name, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, user=None, \
              cwd=None, use_vt=False"

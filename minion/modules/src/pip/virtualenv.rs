@@ -11,7 +11,6 @@ use serde_json::json;
 
 pub(crate) const STATES: &[StateFunction] = &[StateFunction {
     name: "virtualenv.managed",
-    doc: "A virtual environment exists, and has the packages of requirements and pip_pkgs.",
     parameters: parameters!(
         "name, venv_bin=None, requirements=None, system_site_packages=False, distribute=False, \
          use_wheel=False, clear=False, python=None, extra_search_dir=None, never_download=None, \

@@ -23,7 +23,6 @@ const REMOVAL: &[Parameter] = parameters!(
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "pkg.installed",
-        doc: "Packages are installed. A version may be exact, `1.2*`, `>=1.2,<2` or `latest`.",
         parameters: parameters!(
             "name, version=None, refresh=None, fromrepo=None, skip_verify=False, \
              skip_suggestions=False, pkgs=None, sources=None, allow_updates=False, \
@@ -37,7 +36,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "pkg.latest",
-        doc: "Packages are installed in the latest version that the repositories have.",
         parameters: parameters!(
             "name, refresh=None, fromrepo=None, skip_verify=False, pkgs=None, watch_flags=True, \
              install_recommends=None, only_upgrade=False, cache_valid_time=0, lock_timeout=120, \
@@ -48,21 +46,18 @@ pub(crate) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "pkg.purged",
-        doc: "Packages are not installed, nor are their configuration files.",
         parameters: REMOVAL,
         check: |host, args| removed(host, args, true),
         watch: Some(|host, args| removed(host, args, true)),
     },
     StateFunction {
         name: "pkg.removed",
-        doc: "Packages are not installed.",
         parameters: REMOVAL,
         check: |host, args| removed(host, args, false),
         watch: Some(|host, args| removed(host, args, false)),
     },
     StateFunction {
         name: "pkg.uptodate",
-        doc: "No installed package, or none of pkgs, can be upgraded.",
         parameters: parameters!(
             "name, refresh=False, pkgs=None, dist_upgrade=False, lock_timeout=120, **kwargs"
         ),

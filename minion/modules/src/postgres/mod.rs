@@ -28,13 +28,11 @@ macro_rules! connected {
 pub const STATES: &[StateFunction] = &[
     server_state!(
         "postgres_database.absent",
-        "There is no such database. Its sessions are ended.",
         connected!("name, maintenance_db=None"),
         database::absent,
     ),
     server_state!(
         "postgres_database.present",
-        "A database exists, with this owner and tablespace.",
         connected!(
             "name, tablespace=None, encoding=None, lc_collate=None, lc_ctype=None, owner=None, \
              owner_recurse=False, template=None, maintenance_db=None"
@@ -43,13 +41,11 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "postgres_extension.absent",
-        "The database maintenance_db lacks this extension.",
         connected!("name, if_exists=None, restrict=None, cascade=None, maintenance_db=None"),
         extension::absent,
     ),
     server_state!(
         "postgres_extension.present",
-        "The database maintenance_db has this extension.",
         connected!(
             "name, if_not_exists=None, schema=None, ext_version=None, from_version=None, \
              maintenance_db=None"
@@ -58,7 +54,6 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "postgres_privileges.absent",
-        "A role lacks these privileges on an object, or is no member of a group.",
         connected!(
             "name, object_name, object_type, privileges=None, prepend='public', \
              maintenance_db=None"
@@ -67,7 +62,6 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "postgres_privileges.present",
-        "A role has these privileges on an object, or is a member of a group.",
         connected!(
             "name, object_name, object_type, privileges=None, grant_option=None, prepend='public', \
              maintenance_db=None"
@@ -76,37 +70,31 @@ pub const STATES: &[StateFunction] = &[
     ),
     server_state!(
         "postgres_schema.absent",
-        "A database lacks this schema.",
         connected!("dbname, name"),
         schema::absent,
     ),
     server_state!(
         "postgres_schema.present",
-        "A database has this schema; a new one gets this owner.",
         connected!("dbname, name, owner=None"),
         schema::present,
     ),
     server_state!(
         "postgres_tablespace.absent",
-        "There is no such tablespace.",
         connected!("name, maintenance_db=None"),
         tablespace::absent,
     ),
     server_state!(
         "postgres_tablespace.present",
-        "A tablespace exists, with this owner and these options.",
         connected!("name, directory, options=None, owner=None, maintenance_db=None"),
         tablespace::present,
     ),
     server_state!(
         "postgres_user.absent",
-        "There is no such role.",
         connected!("name, maintenance_db=None"),
         user::absent,
     ),
     server_state!(
         "postgres_user.present",
-        "A role exists, with these attributes and this password.",
         connected!(
             "name, createdb=None, createroles=None, encrypted=None, superuser=None, \
              replication=None, inherit=None, login=None, password=None, default_password=None, \

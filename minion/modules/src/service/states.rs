@@ -13,7 +13,6 @@ use serde_json::json;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "service.dead",
-        doc: "A service does not run; with enable, it does or does not start at boot.",
         parameters: parameters!(
             "name, enable=None, sig=None, init_delay=None, no_block=False, **kwargs"
         ),
@@ -22,29 +21,24 @@ pub(crate) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "service.disabled",
-        doc: "A service does not start at boot.",
         parameters: parameters!("name, **kwargs"),
         check: |host, args| check_enabled(host, args, false),
         watch: Some(|host, args| check_enabled(host, args, false)),
     },
     StateFunction {
         name: "service.enabled",
-        doc: "A service starts at boot.",
         parameters: parameters!("name, **kwargs"),
         check: |host, args| check_enabled(host, args, true),
         watch: Some(|host, args| check_enabled(host, args, true)),
     },
     StateFunction {
         name: "service.masked",
-        doc: "A systemd unit cannot be started.",
         parameters: parameters!("name, runtime=False"),
         check: |host, args| check_masked(host, args, true),
         watch: Some(|host, args| check_masked(host, args, true)),
     },
     StateFunction {
         name: "service.running",
-        doc: "A service runs; with enable, it does or does not start at boot. \
-              A watched change restarts or reloads it.",
         parameters: parameters!(
             "name, enable=None, sig=None, init_delay=None, reload=False, force=False, \
              full_restart=False, no_block=False, unmask=False, unmask_runtime=False, **kwargs"
@@ -54,7 +48,6 @@ pub(crate) const STATES: &[StateFunction] = &[
     },
     StateFunction {
         name: "service.unmasked",
-        doc: "A systemd unit is not masked.",
         parameters: parameters!("name, runtime=False"),
         check: |host, args| check_masked(host, args, false),
         watch: Some(|host, args| check_masked(host, args, false)),

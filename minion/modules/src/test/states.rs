@@ -16,7 +16,6 @@ pub(crate) const STATES: &[StateFunction] = &[
         ),
         ..state(
             "test.check_pillar",
-            "Fails unless the pillar has these keys, with these types.",
             check_pillar,
         )
     },
@@ -25,9 +24,9 @@ pub(crate) const STATES: &[StateFunction] = &[
             "name, changes=True, result=True, comment='', warnings=None, \
              allow_test_mode_failure=False"
         ),
-        ..state("test.configurable_test_state", "Reports what it is told to.", configurable)
+        ..state("test.configurable_test_state", configurable)
     },
-    state("test.fail_with_changes", "Fails and pretends a change.", |_, args| {
+    state("test.fail_with_changes", |_, args| {
         let report = StateResult::new(comment(args, "Failure!"), pretended_changes()).failed();
         CheckOutcome::needs_change(
             StateResult::new(
@@ -37,19 +36,19 @@ pub(crate) const STATES: &[StateFunction] = &[
             |_| Ok(report),
         )
     }),
-    state("test.fail_without_changes", "Fails.", |_, args| {
+    state("test.fail_without_changes", |_, args| {
         let predicted =
             StateResult::unchanged("If we weren't testing, this would be a failure!").failed();
         pretend(predicted, StateResult::unchanged(comment(args, "Failure!")).failed())
     }),
-    state("test.nop", "Does nothing.", |_, _| CheckOutcome::in_sync("Success!")),
+    state("test.nop", |_, _| CheckOutcome::in_sync("Success!")),
     StateFunction {
         parameters: parameters!("name, text, **kwargs"),
-        ..state("test.show_notification", "Shows a text.", |_, args| {
+        ..state("test.show_notification", |_, args| {
             CheckOutcome::in_sync(args.get("text").map(python::text).unwrap_or_default())
         })
     },
-    state("test.succeed_with_changes", "Succeeds and pretends a change.", |_, args| {
+    state("test.succeed_with_changes", |_, args| {
         let report = StateResult::new(comment(args, "Success!"), pretended_changes());
         CheckOutcome::needs_change(
             StateResult::new(
@@ -59,17 +58,16 @@ pub(crate) const STATES: &[StateFunction] = &[
             |_| Ok(report),
         )
     }),
-    state("test.succeed_without_changes", "Succeeds.", |_, args| {
+    state("test.succeed_without_changes", |_, args| {
         CheckOutcome::in_sync(comment(args, "Success!"))
     }),
 ];
 
 /// Defines a `test.*` state that accepts any keyword argument. When a state that it watches has
 /// changed, it only reports which ones.
-const fn state(name: &'static str, doc: &'static str, check: CheckFn) -> StateFunction {
+const fn state(name: &'static str, check: CheckFn) -> StateFunction {
     StateFunction {
         name,
-        doc,
         parameters: parameters!("name, **kwargs"),
         check,
         watch: Some(watch),

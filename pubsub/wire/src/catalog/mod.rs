@@ -3,7 +3,7 @@
 //! Each function has one row, an [`Entry`], with its name, its parameters, the [`Runner`] that runs
 //! it and its [`Flag`]s. Masters read the row to split arguments and to check permissions. Minions
 //! read it to decide where a function runs, whether it may run twice, and whether shadow mode
-//! allows it. `ops/docs/reference/functions.md` is generated from the rows.
+//! allows it. Each function is documented in `ops/docs/reference/functions/`.
 //!
 //! A job may also name a function that has no row: one from the tree's own Python modules, or one
 //! that only stock Salt has. Such a function has no flags, so it never counts as harmless. For some
@@ -34,8 +34,6 @@ const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains
 pub struct Entry {
     /// The name, as `module.function`.
     pub name: &'static str,
-    /// A short description, which `sys.doc` and the reference page show.
-    pub summary: &'static str,
     /// The parameters, in Salt's names and order.
     pub parameters: &'static [Parameter],
     /// The part of the minion that runs the function.

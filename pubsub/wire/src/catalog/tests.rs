@@ -29,12 +29,11 @@ fn added_by(weaker: Flag, stronger: Flag) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn every_row_has_a_summary_and_a_name_of_its_own() {
+fn every_row_has_a_unique_name() {
     let mut seen = BTreeSet::new();
     for entry in all() {
         assert!(seen.insert(entry.name), "{} has two rows", entry.name);
         assert!(entry.name.len() <= FUNCTION_NAME_BYTES_MAX, "{}", entry.name);
-        assert!(!entry.summary.is_empty(), "{}", entry.name);
     }
 }
 

@@ -19,15 +19,12 @@ use std::path::PathBuf;
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "pkgrepo.absent",
-        doc: "A repository is not configured.",
         parameters: parameters!("name, ppa=None, copr=None, keyid=None, **kwargs"),
         check: absent,
         watch: None,
     },
     StateFunction {
         name: "pkgrepo.managed",
-        doc: "A repository is configured. For apt the name is its line; \
-              for dnf its id, and further arguments are its settings.",
         parameters: parameters!(
             "name, ppa=None, copr=None, aptkey=True, enabled=None, disabled=None, humanname=None, \
              comments=None, file=None, clean_file=False, consolidate=False, dist=None, comps=None, \

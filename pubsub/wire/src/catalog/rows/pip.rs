@@ -6,14 +6,12 @@ use crate::parameters;
 pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pip.freeze",
-        summary: "Returns the installed Python packages as requirements.",
         parameters: parameters!("bin_env=None, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.install",
-        summary: "Installs Python packages; returns what pip said.",
         parameters: parameters!(
             "pkgs: any=None, requirements=None, bin_env=None, use_wheel=False, no_use_wheel=False, \
              log=None, proxy=None, timeout=None, editable=None, find_links=None, index_url=None, \
@@ -28,28 +26,24 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pip.is_installed",
-        summary: "Returns whether a Python package is installed.",
         parameters: parameters!("pkgname, bin_env=None, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.list",
-        summary: "Returns the installed Python packages with their versions.",
         parameters: parameters!("prefix=None, bin_env=None, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.list_upgrades",
-        summary: "Returns the Python packages that have a newer version.",
         parameters: parameters!("bin_env=None, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
     },
     Entry {
         name: "pip.uninstall",
-        summary: "Removes Python packages; returns what pip said.",
         parameters: parameters!(
             "pkgs: any=None, requirements=None, bin_env=None, log=None, proxy=None, timeout=None, \
              user=None, cwd=None, saltenv='base'"
@@ -59,7 +53,6 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pip.version",
-        summary: "Returns the version of pip.",
         parameters: parameters!("bin_env=None, user=None"),
         runner: Runner::Module,
         flags: &[Flag::ReadOnly],
