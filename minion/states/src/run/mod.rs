@@ -35,6 +35,7 @@ mod validate;
 pub use assess::assess;
 pub use engine::{Engine, RunLocation};
 pub use lock::progress;
+pub use validate::arguments_for;
 
 use crate::policy;
 use crate::secrets::KnownSecrets;

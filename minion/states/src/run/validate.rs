@@ -312,7 +312,7 @@ fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<S
 
 /// Converts a state's low chunk into the arguments for its function. Removes requisites and global
 /// arguments that the function does not take, and lets `saltenv` override `__env__`.
-pub(super) fn arguments_for(function: &modules::StateFunction, mut chunk: Map) -> Map {
+pub fn arguments_for(function: &modules::StateFunction, mut chunk: Map) -> Map {
     if let Some(environment @ Value::String(_)) = chunk.get("saltenv").cloned() {
         chunk.insert("__env__".into(), environment);
     }

@@ -1,0 +1,345 @@
+//! Checks the reference pages of execution functions and states against the code.
+//!
+//! The prose of these pages is written by hand. The signature that begins a function's section, the
+//! properties that end it, and the index pages are generated. The other tests check that the prose
+//! describes exactly the parameters of the signature, and that the examples are valid calls.
+
+use crate::page::{assert_up_to_date, docs_dir};
+use clap::CommandFactory;
+use saltern_cli::cli::Cli;
+use saltern_modules::documentation::{Kind, split_page};
+use saltern_modules::{Args, all_states, find_state};
+use saltern_sls::data::{load, to_json};
+use saltern_wire::catalog::{self, Entry, Flag, Parameter, ParameterKind};
+use saltern_wire::function::Invocation;
+use saltern_wire::{Map, Value};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+/// The width in columns at which a signature is wrapped. It fits the site's code blocks.
+const SIGNATURE_COLUMNS: usize = 80;
+
+/// The label of the generated part that ends a section.
+const PROPERTIES: &str = "**Properties**";
+
+/// A built-in function of either kind, as the code defines it.
+struct Function {
+    name: &'static str,
+    parameters: &'static [Parameter],
+    /// The sentences that are listed under [`PROPERTIES`].
+    properties: Vec<String>,
+}
+
+/// Returns all built-in functions of `kind`, by module and sorted by name.
+fn functions_by_module(kind: Kind) -> BTreeMap<&'static str, Vec<Function>> {
+    let mut functions: Vec<Function> = match kind {
+        Kind::Execution => catalog::all()
+            .map(|entry| Function {
+                name: entry.name,
+                parameters: entry.parameters,
+                properties: properties(entry),
+            })
+            .collect(),
+        Kind::State => all_states()
+            .map(|state| Function {
+                name: state.name,
+                parameters: state.parameters,
+                properties: Vec::new(),
+            })
+            .collect(),
+    };
+    functions.sort_by_key(|function| function.name);
+
+    let mut modules: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for function in functions {
+        let (module, _) = function.name.split_once('.').expect("a name with a module");
+        modules.entry(module).or_default().push(function);
+    }
+    modules
+}
+
+/// Describes those flags of an execution function that matter to an operator.
+fn properties(entry: &Entry) -> Vec<String> {
+    const NEEDS_CMD_RUN: &str = "needs unrestricted permission for `cmd.run`";
+
+    let mut sentences = Vec::new();
+    if entry.has(Flag::StrictlyReadOnly) {
+        sentences.push("It does not change the host.".to_owned());
+    }
+    if entry.has(Flag::AllowedInShadow) {
+        sentences.push("A minion in shadow mode runs it.".to_owned());
+    }
+
+    for flag in entry.flags {
+        sentences.push(match flag {
+            Flag::AllowedInShadowWithTest => {
+                "A minion in shadow mode runs it only with `test=True`.".to_owned()
+            }
+            Flag::RunsCode => format!("It can run any command, so the caller {NEEDS_CMD_RUN}."),
+            Flag::RunsCodeIn(parameter) => {
+                format!("A caller who passes `{parameter}` {NEEDS_CMD_RUN}.")
+            }
+            Flag::SetsGrain => {
+                format!("A caller who sets more than a plain word {NEEDS_CMD_RUN}.")
+            }
+            Flag::NoShellInTemplates => {
+                "In a template, `python_shell` defaults to `False`.".to_owned()
+            }
+            Flag::Constant
+            | Flag::Pure
+            | Flag::StrictlyReadOnly
+            | Flag::ReadOnly
+            | Flag::Idempotent
+            | Flag::AllowedInShadow
+            | Flag::NeedsRevisions
+            | Flag::SyncsGrains
+            | Flag::ReturnsStates => continue,
+        });
+    }
+    sentences
+}
+
+/// Returns the directory of the pages of `kind`, relative to `ops/docs`.
+fn directory(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Execution => "reference/functions",
+        Kind::State => "reference/states",
+    }
+}
+
+/// Formats a function's signature as in Python, wrapped between parameters.
+fn signature(function: &Function) -> String {
+    let mut text = format!("{}(", function.name);
+    for (position, parameter) in function.parameters.iter().enumerate() {
+        let parameter = parameter.to_string();
+        if position > 0 {
+            let line = text.lines().last().unwrap_or_default();
+            let fits = line.len() + parameter.len() + ", ,".len() <= SIGNATURE_COLUMNS;
+            text += if fits { ", " } else { ",\n    " };
+        }
+        text += &parameter;
+    }
+    text + ")"
+}
+
+/// Returns the hand-written part of a section, without the signature and the properties.
+fn prose(section: &str) -> &str {
+    let after_signature = section.strip_prefix("```python").and_then(|rest| rest.split_once("```"));
+    let text = after_signature.map_or(section, |(_, rest)| rest);
+    text.split(PROPERTIES).next().unwrap_or_default().trim()
+}
+
+/// Returns the part of a section below a bold label, such as `Arguments`, up to the next label.
+fn labelled_part<'a>(section: &'a str, label: &str) -> Option<&'a str> {
+    let (_, rest) = section.split_once(&format!("\n**{label}**\n"))?;
+    let next_label = ["Returns", "Example", "Differences from Salt", "Properties"]
+        .iter()
+        .filter_map(|next| rest.find(&format!("\n**{next}**\n")))
+        .min();
+    Some(rest[..next_label.unwrap_or(rest.len())].trim())
+}
+
+/// Returns the contents of the code blocks in `text` that have this `language`.
+fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+    let opening = format!("```{language}\n");
+    text.split(&opening).skip(1).filter_map(|rest| rest.split("```").next()).collect()
+}
+
+/// Checks or rewrites the generated parts of all pages of `kind`, and their index.
+fn assert_pages_are_up_to_date(kind: Kind, index_introduction: &str) {
+    let mut index = format!("{index_introduction}\n| Module | Functions |\n|---|---|\n");
+
+    for (module, functions) in functions_by_module(kind) {
+        let path = format!("{}/{module}.md", directory(kind));
+        let committed = std::fs::read_to_string(docs_dir().join(&path)).expect(&path);
+        let (introduction, sections) = split_page(&committed);
+        let mut sections: BTreeMap<_, _> =
+            sections.map(|section| (section.name, section.text)).collect();
+
+        let mut page = format!("{introduction}\n");
+        let mut links = Vec::new();
+        for function in &functions {
+            let name = function.name;
+            let section = sections.remove(name);
+            let prose = prose(section.unwrap_or_else(|| panic!("{path} lacks `## {name}`")));
+            let signature = signature(function);
+            let _ = write!(page, "\n## {name}\n\n```python\n{signature}\n```\n\n{prose}\n");
+
+            if !function.properties.is_empty() {
+                let _ = write!(page, "\n{PROPERTIES}\n\n- {}\n", function.properties.join("\n- "));
+            }
+
+            let short_name = &name[module.len() + 1..];
+            links.push(format!("[`{short_name}`]({module}.md#{module}{short_name})"));
+        }
+
+        assert!(sections.is_empty(), "{path} describes unknown functions: {:?}", sections.keys());
+        assert_up_to_date(&path, &page);
+        let _ = writeln!(index, "| [`{module}`]({module}.md) | {} |", links.join(", "));
+    }
+
+    assert_up_to_date(&format!("{}/index.md", directory(kind)), &index);
+}
+
+/// Returns the names that the items of an argument list begin with, such as `a` and `b` for
+/// ``- `a`, `b`: Text``.
+fn documented_arguments(list: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for item in format!("\n{list}").split("\n- ").skip(1) {
+        let (head, _) = item.split_once("`:").unwrap_or_default();
+        names.extend(head.split('`').skip(1).step_by(2).map(str::to_owned));
+    }
+    names
+}
+
+/// Returns what is missing from, or wrong in, the documentation of `function`.
+fn check_section(kind: Kind, function: &Function, section: &str) -> Result<(), String> {
+    let mut declared: Vec<String> = function
+        .parameters
+        .iter()
+        .map(|parameter| match parameter.form {
+            ParameterKind::Optional(_) => parameter.name.to_owned(),
+            ParameterKind::Required | ParameterKind::Rest | ParameterKind::Keywords => {
+                parameter.to_string()
+            }
+        })
+        .collect();
+    let mut documented = documented_arguments(labelled_part(section, "Arguments").unwrap_or(""));
+    declared.sort();
+    documented.sort();
+    if declared != documented {
+        return Err(format!("it has the parameters {declared:?}, but describes {documented:?}"));
+    }
+
+    if prose(section).starts_with("**") {
+        return Err("it has no summary".into());
+    }
+    if labelled_part(section, "Returns").is_none_or(str::is_empty) {
+        return Err("it does not say what it returns".into());
+    }
+
+    let example = labelled_part(section, "Example").unwrap_or_default();
+    let called = match kind {
+        Kind::Execution => check_commands(&code_blocks(example, "sh").concat())?,
+        Kind::State => check_states(&code_blocks(example, "yaml"))?,
+    };
+    if !called.iter().any(|name| name == function.name) {
+        return Err("no example calls it".into());
+    }
+    Ok(())
+}
+
+/// Binds the arguments of each `saltern run` in `script`, and returns the functions that it calls.
+fn check_commands(script: &str) -> Result<Vec<String>, String> {
+    let mut called = Vec::new();
+    for line in script.lines().filter(|line| line.starts_with("saltern run ")) {
+        let in_line = |error: String| format!("{line}: {error}");
+
+        let words = shlex::split(line).ok_or_else(|| in_line("a quote is not closed".into()))?;
+        let matches = Cli::command().try_get_matches_from(words);
+        let matches = matches.map_err(|error| in_line(error.to_string()))?;
+        let run = matches.subcommand_matches("run").expect("the line begins with it");
+        let function: &String = run.get_one("function").expect("it is required");
+        let arguments: Vec<String> =
+            run.get_many("arguments").unwrap_or_default().cloned().collect();
+
+        let parameters = catalog::parameters_of(function)
+            .ok_or_else(|| in_line("the function is not built in".into()))?;
+        let call = Invocation::from_words(function, &arguments)
+            .map_err(|error| in_line(error.to_string()))?;
+        Args::bind(parameters, &call.arguments, &call.keywords)
+            .map_err(|error| in_line(error.to_string()))?;
+        called.push(call.function);
+    }
+    Ok(called)
+}
+
+/// Binds the arguments of each state in the SLS `documents`, and returns the functions they call.
+fn check_states(documents: &[&str]) -> Result<Vec<String>, String> {
+    let mut called = Vec::new();
+    for document in documents {
+        let data = to_json(&load(document, true).map_err(|error| error.to_string())?);
+        for (id, declaration) in data.as_object().ok_or("the example is not a mapping")? {
+            // A declaration without arguments may be only the function's name.
+            let calls = match declaration.as_str() {
+                Some(name) => Map::from_iter([(name.to_owned(), Value::Null)]),
+                None => declaration.as_object().ok_or(format!("{id} declares no state"))?.clone(),
+            };
+
+            for (name, list) in calls {
+                let function = find_state(&name).ok_or(format!("{id}: {name} is not built in"))?;
+
+                // A declaration is a list of one-entry mappings. `name` defaults to the ID.
+                let mut chunk = Map::from_iter([("name".to_owned(), id.as_str().into())]);
+                for argument in list.as_array().into_iter().flatten() {
+                    let entry = argument.as_object().ok_or(format!("{id}: {argument}"))?;
+                    chunk.extend(entry.clone());
+                }
+                chunk.remove("names");
+
+                let arguments = saltern_states::arguments_for(function, chunk);
+                function.bind(&arguments).map_err(|error| format!("{id}: {error}"))?;
+                called.push(name);
+            }
+        }
+    }
+    Ok(called)
+}
+
+#[test]
+fn the_pages_of_execution_functions_are_up_to_date() {
+    assert_pages_are_up_to_date(Kind::Execution, include_str!("functions_index.md"));
+}
+
+#[test]
+fn the_pages_of_states_are_up_to_date() {
+    assert_pages_are_up_to_date(Kind::State, include_str!("states_index.md"));
+}
+
+/// Reads the text that the minion embeds, so that a page that `sys.doc` lacks fails, too.
+#[test]
+fn every_function_documents_its_arguments_and_result_and_has_a_valid_example() {
+    let mut complaints = Vec::new();
+    for kind in [Kind::Execution, Kind::State] {
+        for function in functions_by_module(kind).values().flatten() {
+            let section = kind.sections().find(|section| section.name == function.name);
+            let result = match section {
+                Some(section) => check_section(kind, function, section.text),
+                None => Err("minion/modules/src/documentation.rs embeds no page for it".into()),
+            };
+            if let Err(error) = result {
+                complaints.push(format!("{}: {}: {error}", directory(kind), function.name));
+            }
+        }
+    }
+
+    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+}
+
+#[test]
+fn an_incomplete_section_or_a_wrong_example_is_reported() {
+    let section = "Reads.\n\n**Arguments**\n\n- `path`: A path.\n\n**Returns**\n\nText.\n\n\
+                   **Example**\n\n```sh\nsaltern run web-1 file.read /etc/hosts\n```";
+    let function = Function {
+        name: "file.read",
+        parameters: &const { [catalog::text("path")] },
+        properties: Vec::new(),
+    };
+    let check = |section: &str| check_section(Kind::Execution, &function, section);
+    assert_eq!(check(section), Ok(()));
+
+    for (correct, wrong) in [
+        ("Reads.", ""),
+        ("`path`", "`file`"),
+        ("Text.", ""),
+        (" /etc/hosts", ""),
+        ("/etc/hosts", "/etc/hosts colour=red"),
+        ("file.read /etc/hosts", "test.ping"),
+    ] {
+        assert!(check(&section.replace(correct, wrong)).is_err(), "{correct} → {wrong}");
+    }
+
+    let state = "/etc/motd:\n  file.symlink:\n    - target: /run/motd\n";
+    assert_eq!(check_states(&[state]), Ok(vec!["file.symlink".to_owned()]));
+    assert!(check_states(&[&state.replace("target", "goal")]).is_err());
+}
