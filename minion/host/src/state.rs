@@ -65,11 +65,7 @@ type ApplyFn = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
 
 impl StateFunction {
     /// Creates a state function that does not react to `watch`.
-    pub const fn new(
-        name: &'static str,
-        parameters: &'static [Parameter],
-        check: CheckFn,
-    ) -> Self {
+    pub const fn new(name: &'static str, parameters: &'static [Parameter], check: CheckFn) -> Self {
         Self { name, parameters, check, watch: None }
     }
 

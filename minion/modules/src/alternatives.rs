@@ -9,26 +9,10 @@ use crate::{
 use serde_json::json;
 
 pub(crate) const STATES: &[StateFunction] = &[
-    StateFunction::new(
-        "alternatives.auto",
-        parameters!("name"),
-        auto,
-    ),
-    StateFunction::new(
-        "alternatives.install",
-        parameters!("name, link, path, priority"),
-        install,
-    ),
-    StateFunction::new(
-        "alternatives.remove",
-        parameters!("name, path"),
-        remove,
-    ),
-    StateFunction::new(
-        "alternatives.set",
-        parameters!("name, path"),
-        set,
-    ),
+    StateFunction::new("alternatives.auto", parameters!("name"), auto),
+    StateFunction::new("alternatives.install", parameters!("name, link, path, priority"), install),
+    StateFunction::new("alternatives.remove", parameters!("name, path"), remove),
+    StateFunction::new("alternatives.set", parameters!("name, path"), set),
 ];
 
 pub(crate) const FUNCTIONS: &[Function] = &[

@@ -7,11 +7,10 @@ use crate::{
 };
 use saltern_wire::{Map, Value};
 
-pub(crate) const STATES: &[StateFunction] = &[StateFunction::new(
-    "debconf.set",
-    parameters!("name, data, **kwargs"),
-    |host, args| CheckOutcome::or_missing_prerequisite(set(host, args)),
-)];
+pub(crate) const STATES: &[StateFunction] =
+    &[StateFunction::new("debconf.set", parameters!("name, data, **kwargs"), |host, args| {
+        CheckOutcome::or_missing_prerequisite(set(host, args))
+    })];
 
 /// The output of `debconf-get-selections`. Each line has a package, a question, a type and a value,
 /// separated by tabs.

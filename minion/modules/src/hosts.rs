@@ -17,11 +17,7 @@ pub(crate) const STATES: &[StateFunction] = &[
         check: |host, args| check_host(host, args, false),
         watch: None,
     },
-    StateFunction::new(
-        "host.only",
-        parameters!("name, hostnames"),
-        only,
-    ),
+    StateFunction::new("host.only", parameters!("name, hostnames"), only),
     StateFunction {
         name: "host.present",
         parameters: parameters!("name, ip, comment='', clean=False"),

@@ -21,11 +21,8 @@ const RUN: StateFunction = StateFunction {
     watch: Some(check_run),
 };
 
-const WAIT: StateFunction = StateFunction {
-    name: "module.wait",
-    check: |_, _| CheckOutcome::in_sync(""),
-    ..RUN
-};
+const WAIT: StateFunction =
+    StateFunction { name: "module.wait", check: |_, _| CheckOutcome::in_sync(""), ..RUN };
 
 pub(super) const STATES: &[StateFunction] =
     &[RUN, WAIT, StateFunction { name: "module.watch", ..WAIT }];

@@ -38,21 +38,14 @@ const SCRIPT: StateFunction = StateFunction {
     watch: Some(check_script),
 };
 
-const WAIT: StateFunction = StateFunction {
-    name: "cmd.wait",
-    check: |_, _| CheckOutcome::in_sync(""),
-    ..RUN
-};
+const WAIT: StateFunction =
+    StateFunction { name: "cmd.wait", check: |_, _| CheckOutcome::in_sync(""), ..RUN };
 
 pub(crate) const STATES: &[StateFunction] = &[
     RUN,
     SCRIPT,
     WAIT,
-    StateFunction {
-        name: "cmd.wait_script",
-        check: WAIT.check,
-        ..SCRIPT
-    },
+    StateFunction { name: "cmd.wait_script", check: WAIT.check, ..SCRIPT },
     StateFunction { name: "cmd.watch", ..WAIT },
 ];
 

@@ -19,17 +19,10 @@ use saltern_host::{CheckOutcome, StateFunction, parameters};
 
 /// The Docker states.
 pub const STATES: &[StateFunction] = &[
-    server_state!(
-        "docker_container.absent",
-        parameters!("name, force=False"),
-        container::absent
+    server_state!("docker_container.absent", parameters!("name, force=False"), container::absent),
+    server_state!("docker_container.running", &settings::PARAMETERS, container::running,).on_watch(
+        |host, args| CheckOutcome::or_missing_prerequisite(container::on_watch(host, args)),
     ),
-    server_state!(
-        "docker_container.running",
-        &settings::PARAMETERS,
-        container::running,
-    )
-    .on_watch(|host, args| CheckOutcome::or_missing_prerequisite(container::on_watch(host, args))),
     server_state!(
         "docker_container.stopped",
         parameters!(
@@ -58,11 +51,7 @@ pub const STATES: &[StateFunction] = &[
             &args.clone().with("force", true),
         ))
     }),
-    server_state!(
-        "docker_network.absent",
-        parameters!("name"),
-        network::absent
-    ),
+    server_state!("docker_network.absent", parameters!("name"), network::absent),
     server_state!(
         "docker_network.present",
         parameters!(

@@ -39,11 +39,7 @@ use crate::{
 use std::path::Path;
 
 pub(super) const STATES: &[StateFunction] = &[
-    StateFunction::new(
-        "file.absent",
-        parameters!("name, **kwargs"),
-        paths::absent,
-    ),
+    StateFunction::new("file.absent", parameters!("name, **kwargs"), paths::absent),
     StateFunction::new(
         "file.accumulated",
         parameters!("name, filename, text, **kwargs"),
@@ -91,11 +87,7 @@ pub(super) const STATES: &[StateFunction] = &[
         ),
         directory::check,
     ),
-    StateFunction::new(
-        "file.exists",
-        parameters!("name, **kwargs"),
-        paths::exists,
-    ),
+    StateFunction::new("file.exists", parameters!("name, **kwargs"), paths::exists),
     StateFunction::new(
         "file.keyvalue",
         parameters!(
@@ -133,11 +125,7 @@ pub(super) const STATES: &[StateFunction] = &[
         ),
         managed::check,
     ),
-    StateFunction::new(
-        "file.missing",
-        parameters!("name, **kwargs"),
-        paths::missing,
-    ),
+    StateFunction::new("file.missing", parameters!("name, **kwargs"), paths::missing),
     StateFunction::new(
         "file.prepend",
         parameters!(

@@ -20,33 +20,17 @@ const CHAIN: &[Parameter] = parameters!("name, table='filter', family='ipv4'");
 const RULE: &[Parameter] = parameters!("name, table='filter', family='ipv4', **kwargs");
 
 pub(crate) const STATES: &[StateFunction] = &[
-    StateFunction::new(
-        "iptables.append",
-        RULE,
-        |host, args| check(host, args, append),
-    ),
+    StateFunction::new("iptables.append", RULE, |host, args| check(host, args, append)),
     StateFunction::new("iptables.chain_absent", CHAIN, |host, args| {
         check(host, args, chain_absent)
     }),
     StateFunction::new("iptables.chain_present", CHAIN, |host, args| {
         check(host, args, chain_present)
     }),
-    StateFunction::new("iptables.delete", RULE, |host, args| {
-        check(host, args, delete)
-    }),
-    StateFunction::new("iptables.flush", RULE, |host, args| {
-        check(host, args, flush)
-    }),
-    StateFunction::new(
-        "iptables.insert",
-        RULE,
-        |host, args| check(host, args, insert),
-    ),
-    StateFunction::new(
-        "iptables.set_policy",
-        RULE,
-        |host, args| check(host, args, set_policy),
-    ),
+    StateFunction::new("iptables.delete", RULE, |host, args| check(host, args, delete)),
+    StateFunction::new("iptables.flush", RULE, |host, args| check(host, args, flush)),
+    StateFunction::new("iptables.insert", RULE, |host, args| check(host, args, insert)),
+    StateFunction::new("iptables.set_policy", RULE, |host, args| check(host, args, set_policy)),
 ];
 
 /// A function that compares one rule, chain or policy with the kernel's table, and returns the

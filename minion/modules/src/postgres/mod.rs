@@ -68,11 +68,7 @@ pub const STATES: &[StateFunction] = &[
         ),
         privileges::present,
     ),
-    server_state!(
-        "postgres_schema.absent",
-        connected!("dbname, name"),
-        schema::absent,
-    ),
+    server_state!("postgres_schema.absent", connected!("dbname, name"), schema::absent,),
     server_state!(
         "postgres_schema.present",
         connected!("dbname, name, owner=None"),
@@ -88,11 +84,7 @@ pub const STATES: &[StateFunction] = &[
         connected!("name, directory, options=None, owner=None, maintenance_db=None"),
         tablespace::present,
     ),
-    server_state!(
-        "postgres_user.absent",
-        connected!("name, maintenance_db=None"),
-        user::absent,
-    ),
+    server_state!("postgres_user.absent", connected!("name, maintenance_db=None"), user::absent,),
     server_state!(
         "postgres_user.present",
         connected!(

@@ -14,10 +14,7 @@ pub(crate) const STATES: &[StateFunction] = &[
             "name, present=None, boolean=None, integer=None, string=None, listing=None, \
              dictionary=None, verbose=False"
         ),
-        ..state(
-            "test.check_pillar",
-            check_pillar,
-        )
+        ..state("test.check_pillar", check_pillar)
     },
     StateFunction {
         parameters: parameters!(
@@ -66,12 +63,7 @@ pub(crate) const STATES: &[StateFunction] = &[
 /// Defines a `test.*` state that accepts any keyword argument. When a state that it watches has
 /// changed, it only reports which ones.
 const fn state(name: &'static str, check: CheckFn) -> StateFunction {
-    StateFunction {
-        name,
-        parameters: parameters!("name, **kwargs"),
-        check,
-        watch: Some(watch),
-    }
+    StateFunction { name, parameters: parameters!("name, **kwargs"), check, watch: Some(watch) }
 }
 
 /// Returns the state's `comment` argument, or `default` if there is none.

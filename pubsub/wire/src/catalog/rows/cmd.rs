@@ -48,12 +48,7 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Module,
         flags: &[Flag::NoShellInTemplates],
     },
-    Entry {
-        name: "cmd.run_bg",
-        parameters: COMMAND,
-        runner: Runner::Module,
-        flags: &[],
-    },
+    Entry { name: "cmd.run_bg", parameters: COMMAND, runner: Runner::Module, flags: &[] },
     Entry {
         name: "cmd.run_stderr",
         parameters: COMMAND,
@@ -77,12 +72,7 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Module,
         flags: &[],
     },
-    Entry {
-        name: "cmd.shell",
-        parameters: COMMAND,
-        runner: Runner::Module,
-        flags: &[],
-    },
+    Entry { name: "cmd.shell", parameters: COMMAND, runner: Runner::Module, flags: &[] },
     Entry {
         name: "cmd.which",
         parameters: parameters!("cmd"),

@@ -33,10 +33,5 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Agent,
         flags: &[],
     },
-    Entry {
-        name: "mine.valid",
-        parameters: &[],
-        runner: Runner::Agent,
-        flags: &[Flag::Pure],
-    },
+    Entry { name: "mine.valid", parameters: &[], runner: Runner::Agent, flags: &[Flag::Pure] },
 ];

@@ -120,12 +120,7 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Module,
         flags: &[],
     },
-    Entry {
-        name: "service.systemctl_reload",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[],
-    },
+    Entry { name: "service.systemctl_reload", parameters: &[], runner: Runner::Module, flags: &[] },
     Entry {
         name: "service.unmask",
         parameters: parameters!("name, runtime=False"),

@@ -34,18 +34,8 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
-    Entry {
-        name: "system.halt",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[],
-    },
-    Entry {
-        name: "system.poweroff",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[],
-    },
+    Entry { name: "system.halt", parameters: &[], runner: Runner::Module, flags: &[] },
+    Entry { name: "system.poweroff", parameters: &[], runner: Runner::Module, flags: &[] },
     Entry {
         name: "system.reboot",
         parameters: parameters!("at_time=None"),

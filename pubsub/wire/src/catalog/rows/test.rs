@@ -21,30 +21,15 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
-    Entry {
-        name: "test.false",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[Flag::Constant],
-    },
-    Entry {
-        name: "test.ping",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[Flag::Constant],
-    },
+    Entry { name: "test.false", parameters: &[], runner: Runner::Module, flags: &[Flag::Constant] },
+    Entry { name: "test.ping", parameters: &[], runner: Runner::Module, flags: &[Flag::Constant] },
     Entry {
         name: "test.sleep",
         parameters: &[value("length")],
         runner: Runner::Module,
         flags: &[],
     },
-    Entry {
-        name: "test.true",
-        parameters: &[],
-        runner: Runner::Module,
-        flags: &[Flag::Constant],
-    },
+    Entry { name: "test.true", parameters: &[], runner: Runner::Module, flags: &[Flag::Constant] },
     Entry {
         name: "test.version",
         parameters: &[],
