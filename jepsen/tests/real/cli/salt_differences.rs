@@ -29,13 +29,14 @@ async fn every_documented_difference_from_salt_is_real() -> anyhow::Result<()> {
     fleet.start_minion(2)?;
     shell.retry("salt-key -l denied | grep minion-3")?;
 
-    // Run the indented command under each item of the document's list.
-    let (_, list) = between(DIFFERENCES, "## In how they behave", "\n## ")?
+    // Run the command in the HTML comment under each item of the document's list.
+    let (_, list) = between(DIFFERENCES, "## Different behaviour", "\n## ")?
         .split_once("\n- ")
         .context("a list")?;
     for difference in list.split("\n- ") {
-        let (_, line) = difference
-            .split_once("\n\n      ")
+        let (line, _) = difference
+            .split_once("<!-- check: ")
+            .and_then(|(_, rest)| rest.split_once(" -->"))
             .with_context(|| format!("no command demonstrates this difference: {difference}"))?;
         shell.run(line)?;
     }
