@@ -10,12 +10,12 @@
 //! - A job's history follows a minion that goes offline and comes back.
 //! - `saltern doctor` detects a dead master.
 //!
-//! The `readme` module separately runs the quickstart guide.
+//! The `tutorials` module separately runs the tutorials of the documentation.
 
 mod api_errors;
-mod readme;
 mod runbooks;
 mod schema;
+mod tutorials;
 
 use anyhow::{Context, bail};
 use saltern_lab::fleet::FleetPlan;

@@ -47,12 +47,13 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
                     inner.push(c);
                 }
 
-                // List the inner commands before the current one, and use `X` for their output.
+                // List the inner commands before the current one. A job id stands for their output,
+                // because it is also valid wherever any text is.
                 let mut inner_commands = parse_commands(&inner);
                 let last = commands.pop().unwrap_or_default();
                 commands.append(&mut inner_commands);
                 commands.push(last);
-                word.push('X');
+                word.push_str("20261123000630290107");
                 in_word = true;
             }
             (Some(_), c) => word.push(c),
