@@ -205,8 +205,14 @@ pub async fn join(
     Ok(api.answer(granted?.0))
 }
 
-/// Returns how many more voters can fail before the cluster loses its quorum.
+/// Returns how many more voters can fail before the cluster loses its quorum. Returns 0 if this
+/// master has no quorum now.
 pub(crate) fn failure_tolerance(raft: &RaftStatus) -> u32 {
+    // Voters can be reachable without forming a quorum, for example during an election.
+    if !raft.quorum.fresh {
+        return 0;
+    }
+
     let voters = raft.members.iter().filter(|member| member.voter);
     let all = voters.clone().count();
     let reachable = voters.filter(|member| member.reachable).count();
@@ -318,5 +324,12 @@ mod tests {
         ] {
             assert_eq!(failure_tolerance(&raft(voters)), expect, "{voters:?}");
         }
+    }
+
+    #[test]
+    fn failure_tolerance_is_zero_without_a_quorum() {
+        let mut status = raft(&[true, true, true]);
+        status.quorum.fresh = false;
+        assert_eq!(failure_tolerance(&status), 0);
     }
 }
