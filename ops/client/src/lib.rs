@@ -44,12 +44,17 @@ use std::time::Duration;
 
 /// The maximum number of rounds over all servers for one request. Another round is tried only after
 /// an error that may pass quickly (unknown outcome or busy), or if the server may be a load
-/// balancer.
+/// balancer. A write whose outcome is still unknown then gets [`UNKNOWN_OUTCOME_TIMEOUT`] more.
 const ROUNDS_MAX: u32 = 3;
 
 /// The pause before the second round over all servers. The pause before the third round is twice as
 /// long. A leader election takes about this long on a LAN.
 const ROUND_PAUSE: Duration = Duration::from_millis(400);
+
+/// The time for which a write with an unknown outcome is repeated before the client gives up. The
+/// usual cause is that the leader has died. With the slowest timing profile, `geo`, writes were
+/// measured to pause for up to 5.6 s. The rest leaves time for further elections after split votes.
+const UNKNOWN_OUTCOME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time that a server may be silent before the request is also sent to the next server. A
 /// frozen master accepts connections but never responds.
@@ -424,6 +429,7 @@ impl Client {
 
     /// Calls `attempt` on the servers until one succeeds, beginning with the server that responded
     /// last. After transient errors, it tries all servers again, for up to `ROUNDS_MAX` rounds.
+    /// A write that may have taken effect is repeated for long enough to outlast an election.
     ///
     /// Fails at once on an error that every master would return, and otherwise with a summary of
     /// the servers' errors.
@@ -463,11 +469,37 @@ impl Client {
 
         // Only writes have a request id. If any attempt of a write may have taken effect, its
         // outcome is unknown, even if other attempts wrote nothing.
-        Err(if api_request.request.is_some() && !maybe_written.is_empty() {
-            summarize_errors(maybe_written, api_request.request)
-        } else {
-            summarize_errors(tried, None)
-        })
+        if api_request.request.is_none() || maybe_written.is_empty() {
+            return Err(summarize_errors(tried, None));
+        }
+
+        // The next leader can resolve the outcome by the request id. Abandoning an attempt at the
+        // timeout loses nothing, because the outcome is unknown already.
+        let resolved = self.repeat_until_resolved(api_request, &attempt);
+        let Ok((index, result)) = tokio::time::timeout(UNKNOWN_OUTCOME_TIMEOUT, resolved).await
+        else {
+            return Err(summarize_errors(maybe_written, api_request.request));
+        };
+
+        self.current = index;
+        result.map_err(|failure| ClientError::Refused { failure })
+    }
+
+    /// Tries all servers again and again, until one succeeds or returns an error that every master
+    /// would return. Returns that server's index and its result. The caller must limit the time.
+    async fn repeat_until_resolved<R>(
+        &self,
+        api_request: &ApiRequest,
+        attempt: &impl AsyncFn(&Server, &ApiRequest) -> Result<R, AttemptError>,
+    ) -> (usize, Result<R, ApiError>) {
+        loop {
+            tokio::time::sleep(ROUND_PAUSE).await;
+            match self.try_each_server(api_request, attempt).await {
+                RoundResult::Answered(index, answer) => return (index, Ok(answer)),
+                RoundResult::Refused(index, failure) => return (index, Err(failure)),
+                RoundResult::Failed(_) => {}
+            }
+        }
     }
 
     /// Calls `attempt` on each server at most once, until one succeeds or returns an error that

@@ -108,6 +108,27 @@ async fn unknown_outcome_is_retried_with_the_same_request_id() {
     assert_eq!((requests.len(), &requests[0].request_id), (2, &requests[1].request_id));
 }
 
+/// The leader dies after it has received a write. The other master has no quorum for the next 16
+/// rounds, which take longer than an election with the `geo` profile.
+#[tokio::test]
+async fn write_to_a_dying_leader_is_repeated_until_the_election_is_over() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let leader = FakeMaster::start(dir.path(), "m1", |_| Reply::Hangup);
+    let attempts = std::sync::atomic::AtomicU32::new(0);
+    let follower = FakeMaster::start(dir.path(), "m2", move |request| {
+        match attempts.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+            0..16 => error_reply("no_quorum", "no quorum"),
+            _ => key_accepted_reply(request),
+        }
+    });
+
+    saltern(&[&leader.server_option(), &follower.server_option(), "key", "accept", "web-a"])
+        .await
+        .assert_code_and_stdout(0, "Key for minion web-a accepted.\n");
+    let request_id = leader.requests()[0].request_id.clone();
+    assert!(follower.requests().iter().all(|request| request.request_id == request_id));
+}
+
 /// Checks that `saltern run` resumes a job's event stream on a second master when the first one
 /// dies. The second master repeats the return of `web-a`, which must not be printed twice.
 #[tokio::test]
