@@ -4,6 +4,7 @@
 use clap::Parser;
 use saltern_cluster::isolation;
 use saltern_cluster::program::{Arguments, run_command};
+use saltern_pubsub::stdio;
 use std::process::ExitCode;
 
 /// The master's allocator. Thousands of log entries and write batches of 100 KiB and more are
@@ -41,16 +42,18 @@ fn main() -> ExitCode {
     };
 
     if let Err(error) = descriptors {
-        eprintln!(
+        stdio::print_warning(format_args!(
             "saltern-master: cannot raise the limit on open files: {error}; continuing with \
-                   the current limit"
-        );
+             the current limit"
+        ));
     }
 
     let runtime = match isolation::common() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("saltern-master: cannot start the worker threads: {error}");
+            stdio::print_error(format_args!(
+                "saltern-master: cannot start the worker threads: {error}"
+            ));
 
             // `EX_OSERR` of sysexits.h.
             return ExitCode::from(71);

@@ -9,8 +9,8 @@
 //!                 zmq (ZeroMQ behind the ZMTP proxy)   ·   memory (tests, simulation)
 //! ```
 //!
-//! [`clock`], [`disk`], [`signals`] and [`terminal`] are a process's other interfaces to the
-//! operating system. Only [`clock`] reads the machine's clock and random source, and only `zmq`
+//! [`clock`], [`disk`], [`signals`], [`stdio`] and [`terminal`] are a process's other interfaces to
+//! the operating system. Only [`clock`] reads the machine's clock and random source, and only `zmq`
 //! uses ZeroMQ.
 //!
 //! The identity of a session's peer is the one that it proved in the handshake. Data from a socket
@@ -30,6 +30,7 @@ pub mod publisher;
 pub mod refusal;
 pub mod serve;
 pub mod signals;
+pub mod stdio;
 pub mod subscriber;
 pub mod terminal;
 pub mod zmq;

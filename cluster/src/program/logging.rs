@@ -2,6 +2,7 @@
 
 use saltern_config::{Config, LogFormat, LogLevel};
 use saltern_consensus::raft::LOG_TARGET;
+use saltern_pubsub::stdio::{self, StderrLog};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{Event, Subscriber};
@@ -14,12 +15,12 @@ static RAFT_IS_SILENCED: AtomicBool = AtomicBool::new(false);
 
 /// Starts logging to stderr. The variable `SALTERN_LOG` overrides the configured level.
 pub(super) fn start(config: &Config) {
+    stdio::log_panics_as_errors();
+
     let filter = EnvFilter::try_from_env("SALTERN_LOG")
         .unwrap_or_else(|_| EnvFilter::new(directives(config)));
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_target(false);
+    let logs =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog).with_target(false);
 
     // This fails only if a test has already set a subscriber.
     let _ = match config.log_format {

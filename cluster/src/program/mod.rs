@@ -29,6 +29,7 @@ use saltern_members::bootstrap::{self, BootstrapError, JoinError, RejoinError};
 use saltern_node::{Node, StartError};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::stdio;
 use saltern_pubsub::terminal::prompt_secret;
 use saltern_store::StoreError;
 use saltern_wire::exit_code::{self, ExitCodes};
@@ -308,7 +309,7 @@ pub async fn run_command_with_hook(arguments: Arguments, on_started: impl FnOnce
     match run_as_owner(arguments, on_started).await {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("saltern-master: {error}");
+            stdio::print_error(format_args!("saltern-master: {error}"));
             error.exit_code()
         }
     }

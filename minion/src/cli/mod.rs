@@ -18,13 +18,13 @@ use clap::{Args, Parser, Subcommand};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::signals::{self, StopSignals};
+use saltern_pubsub::stdio::{self, StderrLog};
 use saltern_pubsub::zmq::{ConnectionLimits, ZmqTransport};
 use saltern_wire::MinionId;
 use saltern_wire::exit_code::{self, ExitCodes};
 use saltern_wire::io::Io;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -202,8 +202,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     match result {
         Ok(code) => code,
         Err(failure) => {
-            // A supervisor's standard error may be a pipe whose reader is gone.
-            let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failure.message);
+            stdio::print_error(format_args!("saltern-minion: {}", failure.message));
             ExitCode::from(failure.code)
         }
     }
@@ -243,7 +242,8 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
         ))
     })?;
 
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    stdio::log_panics_as_errors();
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog);
     let subscriber = subscriber.with_target(false);
     match format {
         "text" => subscriber.with_ansi(std::io::stderr().is_terminal()).init(),

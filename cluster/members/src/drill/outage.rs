@@ -78,10 +78,10 @@ pub async fn wait_out_simulated_crash() {
     };
 
     let mut remaining = Duration::from_millis(down_ms.min(saltern_wire::api::drill::DOWN_MS_MAX));
-    eprintln!(
+    saltern_pubsub::stdio::print_warning(format_args!(
         "saltern-master: a drill is simulating a crash; this master will start in {}",
         saltern_wire::time::human(remaining)
-    );
+    ));
 
     while remaining > Duration::ZERO {
         // Outside systemd this does nothing.

@@ -4,6 +4,7 @@
 mod commands;
 mod errors;
 mod package;
+mod stdio;
 mod systemd;
 
 use std::path::{Path, PathBuf};
