@@ -10,6 +10,9 @@
 //! This crate builds the real dependencies (disk, clock, ZeroMQ, TLS) and passes them to
 //! [`saltern_node::Node`].
 
+// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 #[cfg(test)]
 mod fuzz;
 pub mod isolation;

@@ -25,6 +25,11 @@ static STDERR_IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
         .is_ok_and(|stderr| stream == format!("{}:{}", stderr.st_dev, stderr.st_ino))
 });
 
+/// The error for output that could not be written to stdout, for example to a full disk.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write to standard output: {0}")]
+pub struct StdoutError(io::Error);
+
 /// The destination of a program's log, for `with_writer` of `tracing_subscriber`.
 #[derive(Debug, Clone, Copy)]
 pub struct StderrLog;
@@ -54,6 +59,28 @@ impl Write for LogMessageWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Prints `text` to stdout. Discards it if the reader has closed the pipe, as `head` does, so that
+/// the command can finish its work.
+///
+/// Fails if the write fails for any other reason.
+pub fn print(text: impl Display) -> Result<(), StdoutError> {
+    let mut stdout = io::stdout().lock();
+    match write!(stdout, "{text}").and_then(|()| stdout.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(StdoutError(error)),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Prints `line` and a newline to stdout. Fails as [`print()`] does.
+pub fn print_line(line: impl Display) -> Result<(), StdoutError> {
+    print(format_args!("{line}\n"))
+}
+
+/// Prints a progress message and a newline to stderr.
+pub fn print_progress(message: impl Display) {
+    write_stderr(Level::INFO, format!("{message}\n").as_bytes());
 }
 
 /// Prints an error and a newline to stderr.

@@ -4,6 +4,7 @@
 use super::MasterCliError;
 use saltern_config::Config;
 use saltern_members::http::post_json;
+use saltern_pubsub::stdio;
 use saltern_wire::api::member::{MemberChange, MemberRequest, MemberResponse};
 use saltern_wire::api::{Answer, ApiError, ApiErrorBody};
 use serde::Serialize;
@@ -72,11 +73,11 @@ impl DrainError {
 pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(), MasterCliError> {
     let api = LocalApi { socket: &config.socket };
 
-    // Start the drain, and print its plan.
+    // Start the drain, and print its plan. A failure to print progress must not interrupt it.
     let dry_run = false;
     let mut response = api.change(config, MemberChange::Drain, dry_run).await?;
     for step in &response.plan.steps {
-        println!("{step}");
+        let _ = stdio::print_line(step);
     }
 
     // Poll with dry runs until the drain is complete, and print each change of its status.
@@ -85,7 +86,8 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
         while !response.complete {
             if response.waits_for != last_printed {
                 last_printed.clone_from(&response.waits_for);
-                println!("{}", last_printed.as_deref().unwrap_or("the drain is in progress"));
+                let status = last_printed.as_deref().unwrap_or("the drain is in progress");
+                let _ = stdio::print_line(status);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             let dry_run = true;
@@ -103,11 +105,11 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     }
 
     if stay {
-        println!(
+        stdio::print_line(format!(
             "{} is drained and still running; to let it accept minions again, run: saltern-master \
              undrain",
             config.id
-        );
+        ))?;
         return Ok(());
     }
 
@@ -124,11 +126,11 @@ pub async fn drain(config: &Config, stay: bool, timeout: Duration) -> Result<(),
     };
     tokio::time::timeout(EXIT_TIMEOUT, exited).await.map_err(timed_out)?;
 
-    println!(
+    stdio::print_line(format!(
         "{} is drained and has stopped; to let it accept minions after its next start, run: \
          saltern-master undrain",
         config.id
-    );
+    ))?;
     Ok(())
 }
 
@@ -139,8 +141,8 @@ pub async fn undrain(config: &Config) -> Result<(), MasterCliError> {
     let response =
         LocalApi { socket: &config.socket }.change(config, MemberChange::Undrain, false).await?;
     match response.plan.steps.first() {
-        Some(step) => println!("{step}"),
-        None => println!("{} is not draining: nothing to do", config.id),
+        Some(step) => stdio::print_line(step)?,
+        None => stdio::print_line(format!("{} is not draining: nothing to do", config.id))?,
     }
     Ok(())
 }

@@ -249,6 +249,8 @@ enum MasterCliError {
     Drain(#[from] drain::DrainError),
     #[error("cannot install signal handlers: {0}")]
     Signals(std::io::Error),
+    #[error(transparent)]
+    Stdout(#[from] stdio::StdoutError),
     #[error("{0}")]
     Removed(String),
     #[error("{0}")]
@@ -270,7 +272,7 @@ impl MasterCliError {
             Self::Passphrase(_) => 66,
             Self::RootKey(_) => 77,
             Self::JoinToken(_) | Self::NoInput(_) => 64,
-            Self::Owner { .. } | Self::Signals(_) => 71,
+            Self::Owner { .. } | Self::Signals(_) | Self::Stdout(_) => 71,
             // A read-only or full disk is not a configuration error. The difference matters because
             // systemd does not restart a master that exits with 78.
             Self::Start(StartError::Store(StoreError::ReadOnly { .. })) => EXIT_DISK,
@@ -453,12 +455,14 @@ async fn run_subcommand(
                 &SystemClock::new(),
             )?;
 
-            println!("{bootstrapped}\n\n{}", arguments.advice());
+            stdio::print_line(format!("{bootstrapped}\n\n{}", arguments.advice()))?;
             Ok(0)
         }
         MasterCommand::Join { token } => {
             let token = join_token(token)?;
-            println!("{}", bootstrap::join(&config, &token, &SystemDisk, &SystemEntropy).await?);
+            stdio::print_line(
+                bootstrap::join(&config, &token, &SystemDisk, &SystemEntropy).await?,
+            )?;
             Ok(0)
         }
         MasterCommand::Run => {
@@ -479,7 +483,7 @@ async fn run_subcommand(
             let disk = SystemDisk;
             let entropy = SystemEntropy;
             let clock = SystemClock::new();
-            println!("{}", bootstrap::rejoin(&config, force, &disk, &entropy, &clock).await?);
+            stdio::print_line(bootstrap::rejoin(&config, force, &disk, &entropy, &clock).await?)?;
             Ok(0)
         }
         MasterCommand::Restore(arguments) => {
@@ -496,7 +500,7 @@ async fn run_subcommand(
 
         // Print this master's part of the CA's private key, or combine such parts.
         MasterCommand::RootKey(command) => {
-            println!("{}", root_key::run(&config, &command)?);
+            stdio::print_line(root_key::run(&config, &command)?)?;
             Ok(0)
         }
 
@@ -518,15 +522,8 @@ async fn run_subcommand(
                 ))
             })?;
             let report = report.map_err(MasterCliError::Unchecked)?;
-            print!(
-                "{}",
-                check::render(
-                    &report,
-                    &config.data_dir,
-                    output,
-                    &arguments.flags.with_command("rejoin")
-                )
-            );
+            let remedy = arguments.flags.with_command("rejoin");
+            stdio::print(check::render(&report, &config.data_dir, output, &remedy))?;
             Ok(check::exit_code(&report))
         }
     }

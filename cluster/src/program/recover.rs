@@ -8,6 +8,7 @@ use saltern_config::Config;
 use saltern_members::recover::{RecoveryPlan, SurvivorReport, apply, report};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::stdio;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_wire::ClusterId;
@@ -112,6 +113,6 @@ pub async fn run(
                                  this is a bug, but it is safe to run the command again"
         ))
     })?;
-    println!("{}", text?);
+    stdio::print_line(text?)?;
     Ok(0)
 }

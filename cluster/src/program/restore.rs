@@ -7,6 +7,7 @@ use saltern_config::Config;
 use saltern_members::backup::restore::{RestoreError, RestoreRequest, restore};
 use saltern_pubsub::clock::{SystemClock, SystemEntropy};
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::stdio;
 use saltern_store::kv::Engine;
 use saltern_store::kv::rocks::RocksEngine;
 use saltern_wire::ClusterId;
@@ -84,6 +85,6 @@ pub async fn run(
                                  bug, but it is safe to run the command again"
         ))
     })?;
-    println!("{}", restored?);
+    stdio::print_line(restored?)?;
     Ok(0)
 }

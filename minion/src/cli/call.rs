@@ -8,11 +8,11 @@ use crate::modules::{Context, Invocation};
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::stdio;
 use saltern_sls::BASE;
 use saltern_states::RunLocation;
 use saltern_states::masters::SocketMasters;
 use saltern_wire::job::Outcome;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
     };
-    std::io::stdout().write_all(text.as_bytes()).map_err(MinionCliError::other)?;
+    stdio::print(text).map_err(MinionCliError::other)?;
 
     // Exit with 0 for success and 1 for failure, unless `--retcode-passthrough` is given.
     let exit_code = match u8::try_from(outcome.retcode) {

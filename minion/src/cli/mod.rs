@@ -387,7 +387,7 @@ fn print_fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let _lock =
         if has_key { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
     let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
-    println!("{}", identity.public_key().fingerprint());
+    stdio::print_line(identity.public_key().fingerprint()).map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -8,6 +8,7 @@ use crate::grains;
 use crate::modules::Context;
 use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
+use saltern_pubsub::stdio;
 use saltern_sls::{BASE, data};
 use saltern_states::testing::{sls_of, test_case_from};
 use saltern_states::{Engine, RunLocation, STACK_BYTES, StateSettings, assess};
@@ -15,7 +16,6 @@ use saltern_wire::migration::TestCase;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
         .spawn(move || args.run_task())
         .map_err(MinionCliError::other)?;
     let document = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    writeln!(std::io::stdout(), "{document}").map_err(MinionCliError::other)?;
+    stdio::print_line(document).map_err(MinionCliError::other)?;
     Ok(ExitCode::SUCCESS)
 }
 

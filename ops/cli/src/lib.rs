@@ -22,6 +22,9 @@
 //! This crate does not deal with Raft, RocksDB or ZeroMQ. It talks to masters only through
 //! [`saltern_wire::api`].
 
+// These macros panic if the reader has closed the pipe. Use `saltern_pubsub::stdio` instead.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 pub mod cli;
 pub mod compat;
 pub mod demo;

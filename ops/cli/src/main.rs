@@ -5,6 +5,7 @@ use clap::Parser;
 use saltern_cli::cli::{Cli, EXIT_USAGE};
 use saltern_cli::compat::{self, SaltCommand};
 use saltern_pubsub::clock::SystemEntropy;
+use saltern_pubsub::stdio;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -41,10 +42,10 @@ fn run(work: impl Future<Output = u8>) -> ExitCode {
         match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
-                eprintln!(
+                stdio::print_error(format_args!(
                     "ERROR: cannot start worker threads: {error}; check the limits on \
-                           processes, open files and memory"
-                );
+                     processes, open files and memory"
+                ));
                 return ExitCode::from(71);
             }
         };

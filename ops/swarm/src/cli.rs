@@ -8,6 +8,7 @@ use clap::Parser;
 use saltern_minion::agent::StartError;
 use saltern_minion::config::keys::{MinionKeys, OneOrMany};
 use saltern_minion::config::{Flags, load};
+use saltern_pubsub::stdio::{self, StderrLog};
 use saltern_pubsub::zmq::raise_descriptor_limit;
 use saltern_wire::exit_code::{self, ExitCodes};
 use std::path::PathBuf;
@@ -181,7 +182,7 @@ pub fn main() -> ExitCode {
     let Err(error) = swarm_config.and_then(|swarm_config| run(swarm_config, arguments)) else {
         return ExitCode::SUCCESS;
     };
-    eprintln!("saltern-swarm: {error}");
+    stdio::print_error(format_args!("saltern-swarm: {error}"));
     ExitCode::from(code)
 }
 
@@ -197,7 +198,7 @@ fn run(swarm_config: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
     })?;
     tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(StderrLog)
         .with_ansi(false)
         .with_target(false)
         .init();

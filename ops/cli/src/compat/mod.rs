@@ -26,6 +26,7 @@ use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
+use saltern_pubsub::stdio;
 use saltern_wire::io::Entropy;
 use std::ffi::OsString;
 use std::path::Path;
@@ -338,11 +339,11 @@ fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
         && let Some(refused) = find_unsupported_flag(salt_command, flag)
     {
-        eprintln!(
+        stdio::print_error(format_args!(
             "ERROR: {} does not support {flag} in Saltern: {}",
             salt_command.name(),
             refused.instead
-        );
+        ));
         return EXIT_USAGE;
     }
 

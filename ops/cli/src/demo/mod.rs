@@ -29,6 +29,7 @@ use report::FailoverReport;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::{DIR_PLACEHOLDER, FleetPlan};
 use saltern_pubsub::clock::SystemClock;
+use saltern_pubsub::stdio;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
@@ -80,9 +81,10 @@ impl DemoNarrator {
     pub fn print_line(&mut self, line: &str) {
         self.clear_spinner();
         if self.use_stderr {
-            eprintln!("{line}");
+            stdio::print_progress(line);
         } else {
-            println!("{line}");
+            // The demo is still useful if its narration cannot be written.
+            let _ = stdio::print_line(line);
         }
     }
 
@@ -95,7 +97,7 @@ impl DemoNarrator {
             spinner
         });
         if spinner.is_hidden() {
-            eprintln!("… {activity}");
+            stdio::print_progress(format_args!("… {activity}"));
         } else {
             spinner.set_message(activity.to_owned());
         }
@@ -149,7 +151,7 @@ pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8>
     } else {
         let mut document = serde_json::to_value(&outcome)?;
         document["page"] = serde_json::to_value(&login)?;
-        println!("{}", serde_json::to_string_pretty(&document)?);
+        stdio::print_line(serde_json::to_string_pretty(&document)?)?;
     }
 
     if !arguments.once {

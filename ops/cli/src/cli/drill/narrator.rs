@@ -6,9 +6,9 @@
 use crate::output::plural;
 use saltern_drill::note::{Note, Phase};
 use saltern_drill::runner::DrillObserver;
+use saltern_pubsub::stdio;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::time::Duration;
 
 /// The interval between status lines when stderr is not a terminal and each line is appended, in
@@ -21,12 +21,6 @@ const REFRESH_EVERY_MS: u64 = 250;
 /// The length of the window over which the status line's rate of test writes is computed, in
 /// milliseconds.
 const WINDOW_MS: u64 = 2_000;
-
-/// Prints a line on stderr, and ignores a failure.
-pub(super) fn print_stderr(line: &str) {
-    // `eprintln!` would panic if the reader has closed the pipe.
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
 
 /// A printer of the actions and status of a running drill (a fault injection test) on stderr.
 pub(super) struct Narrator {
@@ -71,7 +65,7 @@ impl Narrator {
     fn print_line(&self, at_ms: u64, message: &str) {
         let line = format!("{:>7.1} s  {message}", at_ms as f64 / 1e3);
         if self.spinner.is_hidden() {
-            print_stderr(&line);
+            stdio::print_progress(&line);
         } else {
             self.spinner.println(line);
         }

@@ -4,7 +4,7 @@
 //! confirm the cluster's id, runs the drill, and stores a report on the masters and on this
 //! machine.
 
-use super::narrator::{Narrator, print_stderr};
+use super::narrator::Narrator;
 use super::{EXIT_GUARDRAIL, load_scenario, pages, reports_dir};
 use crate::cli::{CliError, GlobalOptions};
 use crate::output::Screen;
@@ -18,6 +18,7 @@ use saltern_drill::report::{self, Report, SCHEMA};
 use saltern_drill::runner::{DrillOutcome, DrillRunner};
 use saltern_drill::scenario::Scenario;
 use saltern_pubsub::clock::SystemClock;
+use saltern_pubsub::stdio;
 use saltern_wire::api::drill_reports::ReportSummary;
 use saltern_wire::api::{ClusterStatus, Forecast, MinionList, Presence};
 use saltern_wire::cast;
@@ -439,7 +440,9 @@ async fn cancel_on_signal(mut signal: TerminationSignal, interrupted: Cancellati
     loop {
         signal.await;
         interrupted.cancel();
-        print_stderr("aborting the drill: undoing all faults, then collecting the results");
+        stdio::print_progress(
+            "aborting the drill: undoing all faults, then collecting the results",
+        );
         signal = termination_signal();
     }
 }

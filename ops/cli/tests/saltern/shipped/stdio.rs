@@ -74,3 +74,48 @@ async fn log_lines_have_a_priority_and_no_colour_in_the_journal() {
     assert!(line.is_some_and(|line| line.starts_with("<6>")), "{text}");
     assert!(!text.contains('\u{1b}'), "{text}");
 }
+
+/// Returns a pipe whose reader has exited, as `head` does.
+fn closed_pipe() -> std::io::PipeWriter {
+    std::io::pipe().expect("a pipe").1
+}
+
+#[test]
+fn commands_finish_their_work_if_stdout_is_a_closed_pipe() {
+    let dir = tempfile::tempdir().expect("a directory");
+    write_minion_config(dir.path());
+    let yaml = format!("id: m1\ninterface: 127.0.0.1\ndata_dir: {}/m1\n", dir.path().display());
+    std::fs::write(dir.path().join("master.yaml"), yaml).expect("written");
+    let passphrase = dir.path().join("passphrase");
+    std::fs::write(&passphrase, "correct horse battery\n").expect("written");
+
+    // `check` succeeds only if `init` has created the data directory.
+    for (name, arguments) in [
+        ("saltern-master", "init -c master.yaml --root-key root.key"),
+        ("saltern-master", "check -c master.yaml"),
+        ("saltern-minion", "fingerprint -c minion.yaml"),
+        ("saltern-minion", "call -c minion.yaml test.ping"),
+    ] {
+        let mut command = program(name, dir.path());
+        command.args(arguments.split(' ')).stdin(File::open(&passphrase).expect("readable"));
+        let output = command.stdout(closed_pipe()).output().expect("ran");
+        assert!(output.status.success(), "{name} {arguments}: {output:?}");
+    }
+
+    // Any other failure to write is an error, because the output is lost.
+    let mut command = program("saltern-master", dir.path());
+    command.args(["check", "-c", "master.yaml"]).stdout(File::create("/dev/full").expect("opened"));
+    let output = command.output().expect("ran");
+    assert_eq!(output.status.code(), Some(71), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write to standard output"));
+}
+
+#[test]
+fn an_error_keeps_its_exit_code_if_stderr_is_a_closed_pipe() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for name in ["saltern-master", "saltern-minion"] {
+        let mut command = program(name, dir.path());
+        command.args(["run", "-c", "missing.yaml"]).stderr(closed_pipe());
+        assert_eq!(command.status().expect("ran").code(), Some(78), "{name}");
+    }
+}
