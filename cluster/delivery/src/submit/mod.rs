@@ -252,6 +252,7 @@ impl Jobs {
             Some(chosen) => (chosen, Vec::new()),
             None => self.resolve(actor.as_ref(), &submit.target).await?,
         };
+        let matched = targets.clone();
         let planned = match plan::fill_in_from_plan(tables, &mut call, &mut targets) {
             // Let the state machine refuse and audit this job, so that a caller without permission
             // learns nothing about plans.
@@ -259,7 +260,17 @@ impl Jobs {
             completed => completed?,
         };
         if targets.is_empty() {
-            return Err(no_match(actor.as_ref()));
+            // A caller who is allowed to run the job on the matched minions may learn why the plan
+            // excludes them.
+            return Err(match planned {
+                Some(planned)
+                    if !matched.is_empty()
+                        && !plan::is_forbidden(tables, actor.as_ref(), &call, &matched) =>
+                {
+                    plan::not_in_plan(tables, &planned, &matched)
+                }
+                Some(_) | None => no_match(actor.as_ref()),
+            });
         }
 
         // Apply the time to live, the batch options, and the option to run on only a subset of the

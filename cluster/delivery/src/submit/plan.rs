@@ -12,11 +12,14 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::files::TreeKind;
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
-use saltern_wire::{Ordinal, Value};
+use saltern_wire::{JobId, LogicalTime, Ordinal, Value};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
 /// earlier dry run that it applies).
 pub(super) struct PlanProperties {
+    jid: JobId,
+    /// The time at which the plan was made.
+    opened: LogicalTime,
     pub revisions: Revisions,
     /// Whether an admin made the plan. An operator's `pillar=` argument does not become trusted
     /// just because an admin applies the plan.
@@ -89,7 +92,38 @@ pub(super) fn fill_in_from_plan(
         });
     }
 
-    Ok(Some(PlanProperties { revisions, by_admin: plan.job.by_admin }))
+    Ok(Some(PlanProperties { jid, opened: plan.opened, revisions, by_admin: plan.job.by_admin }))
+}
+
+/// Returns the error for a target that matches the minions `matched`, none of which is in `plan`.
+///
+/// A plan lists its minions by ordinal, and a key that is accepted again gets a new ordinal. A
+/// minion can therefore be missing from a plan that shows its name.
+pub(super) fn not_in_plan(
+    tables: &Tables,
+    plan: &PlanProperties,
+    matched: &RoaringBitmap,
+) -> ApiError {
+    let jid = plan.jid;
+    let accepted_later = matched
+        .iter()
+        .filter_map(|number| tables.key(&tables.name_of(Ordinal(number))?))
+        .find(|key| key.decided.is_some_and(|decided| decided > plan.opened));
+    let Some(key) = accepted_later else {
+        let message = format!(
+            "plan {jid} includes none of the minions that match the target; make a new plan for \
+             them with `saltern plan`"
+        );
+        return ApiError::new(ApiErrorCode::NoMatch, message);
+    };
+
+    let message = format!(
+        "plan {jid} does not apply to {}, because its key was accepted after the plan was made (a \
+         minion whose key is deleted and accepted again counts as a new minion); make a new plan \
+         with `saltern plan`",
+        key.minion
+    );
+    ApiError::new(ApiErrorCode::Conflict, message)
 }
 
 /// Returns whether `actor` uses a token that does not permit `call` on `targets`.
@@ -114,5 +148,60 @@ fn parse_plan_id(call: &Invocation) -> Result<PlanId, String> {
             "{APPLY_PLAN} accepts only a plan id as its argument; pass other arguments to \
              `saltern plan`"
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::submit::{Jobs, NO_MATCH};
+    use saltern_consensus::replica::memory::{CLUSTER, MemoryReplica, master_key};
+    use saltern_store::command::KeyCommand;
+    use saltern_wire::api::SubmitJobRequest;
+    use saltern_wire::crypto::Identity;
+    use saltern_wire::target::Target;
+    use saltern_wire::{Map, MinionId, RequestId};
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn applying_a_plan_to_minions_outside_it_reports_the_reason() {
+        let consensus = MemoryReplica::bootstrap(1).remove(0);
+        let jobs = Jobs::signing_with(consensus.replica(), CLUSTER, Arc::new(master_key(1)));
+        let submit = async |number: u8, target: &str, function: &str, arguments: Vec<Value>| {
+            let submission = SubmitJobRequest {
+                target: Target::glob(target),
+                function: function.into(),
+                arguments,
+                keywords: Map::new(),
+                ttl_ms: None,
+                batch: None,
+                subset: None,
+                raw_arguments: Vec::new(),
+            };
+            jobs.submit(submission, "root", RequestId::from_bytes([number; 16])).await
+        };
+
+        let web = MinionId::new("web-2").expect("an id");
+        let web_key = Identity::from_seed([1; 32]);
+        consensus.enrol(&web, &web_key);
+        consensus.enrol(&MinionId::new("db-1").expect("an id"), &Identity::from_seed([2; 32]));
+        let plan = submit(1, "web-2", PLAN, Vec::new()).await.expect("a plan").0.jid;
+
+        // Delete the planned minion's key, and accept it again.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let delete = |keys| KeyCommand::Delete { keys, by: "root".into() };
+        consensus.decide(delete, &web, &web_key).expect("deleted");
+        consensus.enrol(&web, &web_key);
+
+        for (target, code, reason) in [
+            ("web-2", ApiErrorCode::Conflict, "its key was accepted after the plan was made"),
+            ("db-1", ApiErrorCode::NoMatch, "includes none of the minions that match the target"),
+            ("nobody", ApiErrorCode::NoMatch, NO_MATCH),
+        ] {
+            let applied = submit(2, target, APPLY_PLAN, vec![plan.to_string().into()]).await;
+            let failure = applied.expect_err(target);
+            assert!(failure.code == code && failure.message.contains(reason), "{failure:?}");
+        }
     }
 }
