@@ -26,6 +26,8 @@ pub enum KeyCommand {
     #[command(after_help = "Example:\n  saltern key show 'web-*'")]
     Show(Selection),
     /// Accept keys, so that their minions can run jobs
+    ///
+    /// Unlike `reject` and `delete`, this command never asks for confirmation, so it has no --yes.
     #[command(after_help = "Examples:\n  saltern key accept web-a\n  saltern key accept \
                             --fingerprint 4f1c09aa")]
     Accept {
@@ -38,6 +40,9 @@ pub enum KeyCommand {
     /// Reject keys, so that their minions cannot connect
     ///
     /// The rejection is remembered. Minions that were accepted before are disconnected.
+    ///
+    /// With a glob pattern or --all, the command asks for confirmation. Without a terminal, it then
+    /// requires --yes. An exact minion id or a fingerprint needs no confirmation.
     #[command(after_help = "Example:\n  saltern key reject 'old-*' --include-decided")]
     Reject {
         #[command(flatten)]
@@ -45,18 +50,21 @@ pub enum KeyCommand {
         /// Also reject accepted and denied keys
         #[arg(long)]
         include_decided: bool,
-        /// Do not ask for confirmation
+        /// Do not ask for confirmation of a glob pattern or --all
         #[arg(short = 'y', long)]
         yes: bool,
     },
     /// Delete keys
     ///
     /// A minion whose key was deleted can submit it again. The key then has to be accepted again.
+    ///
+    /// With a glob pattern or --all, the command asks for confirmation. Without a terminal, it then
+    /// requires --yes. An exact minion id or a fingerprint needs no confirmation.
     #[command(after_help = "Example:\n  saltern key delete web-a")]
     Delete {
         #[command(flatten)]
         selection: Selection,
-        /// Do not ask for confirmation
+        /// Do not ask for confirmation of a glob pattern or --all
         #[arg(short = 'y', long)]
         yes: bool,
     },
@@ -134,6 +142,13 @@ impl Selection {
     fn is_everything(&self) -> bool {
         let all = |glob: &String| !glob.is_empty() && glob.bytes().all(|byte| byte == b'*');
         self.fingerprint.is_none() && self.glob.as_ref().is_none_or(all)
+    }
+
+    /// Returns whether the selection can match only one minion, because it is a fingerprint or an
+    /// exact minion id. The masters refuse a fingerprint that matches several keys.
+    fn is_single_minion(&self) -> bool {
+        self.fingerprint.is_some()
+            || self.glob.as_ref().is_some_and(|glob| glob.parse::<MinionId>().is_ok())
     }
 
     /// Describes the selection for messages.
@@ -235,19 +250,24 @@ async fn fetch_keys(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     session.unwrap_response(answer)
 }
 
-/// Prompts the operator to confirm `decision` if it applies to all minion keys and `--yes` was not
-/// given. Fails if the operator does not confirm.
+/// Prompts the operator to confirm `decision` if it can apply to several minions and `--yes` was
+/// not passed. Fails if the operator does not confirm.
 fn confirm(
     decision: Decision,
     selection: &Selection,
     yes: bool,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    if yes || !selection.is_everything() {
+    if yes || selection.is_single_minion() {
         return Ok(());
     }
+
+    let scope = match &selection.glob {
+        Some(glob) if !selection.is_everything() => format!("every minion that matches {glob:?}"),
+        Some(_) | None => "every minion".to_owned(),
+    };
     session.confirm(&format!(
-        "The selection covers every minion. The matching keys will be {}.",
+        "The selection covers {scope}. The matching keys will be {}.",
         decision.past_participle()
     ))
 }

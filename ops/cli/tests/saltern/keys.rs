@@ -139,13 +139,20 @@ async fn accept_and_reject_send_the_selection_and_print_the_changed_keys() {
 }
 
 #[tokio::test]
-async fn deleting_or_rejecting_all_keys_needs_confirmation() {
+async fn deleting_or_rejecting_several_keys_needs_confirmation() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = FakeMaster::start(dir.path(), "m1", |_| {
         ok_reply(json!({"changed": [key("web-a", "accepted")]}))
     });
     let server = master.server_option();
-    for arguments in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
+    for arguments in [
+        ["delete", "--all"],
+        ["reject", "--all"],
+        ["delete", "*"],
+        ["delete", "web-*"],
+        ["reject", "web-?"],
+        ["delete", "web-[ab]"],
+    ] {
         saltern(&[&server, "key", arguments[0], arguments[1]])
             .await
             .assert_code_and_stdout(64, "")
@@ -158,9 +165,13 @@ async fn deleting_or_rejecting_all_keys_needs_confirmation() {
         "unconfirmed requests were sent: {:?}",
         master.requests()
     );
-    saltern(&[&server, "key", "delete", "--all", "--yes"])
-        .await
-        .assert_code_and_stdout(0, "Key for minion web-a deleted.\n");
+
+    // An exact id needs no confirmation.
+    for selection in [&["--all", "--yes"][..], &["web-*", "--yes"], &["web-a"]] {
+        saltern(&[&[server.as_str(), "key", "delete"], selection].concat())
+            .await
+            .assert_code_and_stdout(0, "Key for minion web-a deleted.\n");
+    }
 }
 
 /// Checks the exit code for each API error, and the messages for unusual responses. The codes from
