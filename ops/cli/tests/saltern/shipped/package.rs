@@ -63,6 +63,7 @@ fn packages_pass_lintian_install_run_and_purge() {
     assert_eq!(packages.len(), 3, "{packages:?}");
 
     check_with_lintian(&packages);
+    check_glibc_dependency(&packages);
     let scratch = dir.path().join("root");
     install(&scratch, &packages);
     check_installed_files(&scratch);
@@ -86,6 +87,25 @@ fn check_with_lintian(packages: &[PathBuf]) {
     arguments.extend(files.iter().map(String::as_str));
     let output = run("lintian", &arguments);
     assert!(output.status.success(), "{}", describe_output(&output));
+}
+
+/// Checks that each package depends on the highest glibc symbol version that its programs use.
+fn check_glibc_dependency(packages: &[PathBuf]) {
+    for package in packages {
+        let package = package.display().to_string();
+        let dir = tempfile::tempdir().expect("a directory");
+        let unpacked = dir.path().display().to_string();
+        let script = r#"dpkg-deb --extract "$0" "$1" && objdump --dynamic-syms "$1"/usr/bin/*"#;
+        let symbols = describe_output(&run("sh", &["-c", script, &package, &unpacked]));
+        let minor = symbols
+            .split("GLIBC_2.")
+            .filter_map(|rest| rest.split([')', '.', ' ']).next()?.parse::<u32>().ok())
+            .max()
+            .expect("the programs use glibc");
+
+        let depends = describe_output(&run("dpkg-deb", &["--field", &package, "Depends"]));
+        assert!(depends.contains(&format!("libc6 (>= 2.{minor})")), "2.{minor}: {depends}");
+    }
 }
 
 /// Runs dpkg with `scratch` as its root directory and database. Maintainer scripts run without a
