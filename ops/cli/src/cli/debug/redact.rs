@@ -124,14 +124,24 @@ fn secret_value_offset(line: &str) -> Option<usize> {
 /// Returns `REDACTED` if the character sequence `run` looks like a secret key, and otherwise `run`
 /// itself.
 ///
-/// A key contains both letters and digits, and has a stretch of more than [`RUN_MAX`] characters
-/// without `_`, `-` or `/`. Metric names and paths pass, because they have no digits or consist of
-/// short words.
+/// Two kinds of run count as a key. One contains letters and digits, and has a stretch of more than
+/// [`RUN_MAX`] characters without `_`, `-` or `/`. The other is base64, in which those three are
+/// digits that can occur anywhere. It is longer than [`RUN_MAX`] as a whole, and mixes upper and
+/// lower case as words do not. Metric names and most paths are of neither kind.
 fn redact_if_key_like(run: &str) -> String {
-    let digits = run.bytes().filter(u8::is_ascii_digit).count();
-    let letters = run.bytes().filter(u8::is_ascii_alphabetic).count();
-    let longest = run.split(['_', '-', '/']).map(str::len).max().unwrap_or_default();
-    if longest > RUN_MAX && digits > 0 && letters > 0 { REDACTED.into() } else { run.to_owned() }
+    let parts = || run.split(['_', '-', '/']);
+    let has_digits = run.bytes().any(|byte| byte.is_ascii_digit());
+    let has_letters = run.bytes().any(|byte| byte.is_ascii_alphabetic());
+    let is_unbroken_key = has_digits && has_letters && parts().any(|part| part.len() > RUN_MAX);
+    let is_base64_key = run.len() > RUN_MAX && parts().any(has_mixed_case);
+    if is_unbroken_key || is_base64_key { REDACTED.into() } else { run.to_owned() }
+}
+
+/// Returns whether `part` has a lower-case letter, and an upper-case letter after its first
+/// character.
+fn has_mixed_case(part: &str) -> bool {
+    part.bytes().any(|byte| byte.is_ascii_lowercase())
+        && part.bytes().skip(1).any(|byte| byte.is_ascii_uppercase())
 }
 
 #[cfg(test)]
@@ -176,6 +186,18 @@ mod tests {
     }
 
     #[test]
+    fn base64_keys_are_redacted_even_with_separators_or_without_digits() {
+        for key in [
+            "q83vEjRWeJq83v/jRWeJASNFZ4mrze8/I0VniavN7w",
+            "q83vEjRWeJq83v-jRWeJASNFZ4mrze8_I0VniavN7w",
+            "q83vEjRWeJ/83vEjRWeJAS",
+            "qxkvEjRWeJqPovEjRWeJAS",
+        ] {
+            assert_eq!(redact_text(&format!("it is {key}.")), format!("it is {REDACTED}."));
+        }
+    }
+
+    #[test]
     fn text_that_is_not_secret_is_kept() {
         for (text, expect) in [
             (
@@ -186,6 +208,7 @@ mod tests {
             ("saltern_tokens_total 5\n", "saltern_tokens_total 5\n"),
             ("token: x", "token:(redacted)"),
             ("tokens: 5", "tokens: 5"),
+            ("/home/Alice/saltern/m1/CURRENT", "/home/Alice/saltern/m1/CURRENT"),
             ("[+] quorum ok\n", "[+] quorum ok\n"),
             ("2026-11-23T00:06:30.290128Z", "2026-11-23T00:06:30.290128Z"),
         ] {
