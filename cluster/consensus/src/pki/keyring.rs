@@ -315,13 +315,13 @@ impl Keyring {
 /// Reads and parses the keyring file at `path`. Returns no entries if the file does not exist.
 fn read_entries(disk: &dyn Disk, path: &Path) -> Result<Vec<KeyringEntry>, (PathBuf, String)> {
     let read = disk.read(path, RING_BYTES_MAX).map_err(|error| (path.into(), error.to_string()))?;
-    let text = Zeroizing::new(String::from_utf8(read.unwrap_or_default()).unwrap_or_default());
-    let entries: Option<Vec<KeyringEntry>> = text.lines().map(parse).collect();
+    let bytes = Zeroizing::new(read.unwrap_or_default());
+    let entries: Option<Vec<KeyringEntry>> =
+        str::from_utf8(&bytes).ok().and_then(|text| text.lines().map(parse).collect());
     entries.ok_or_else(|| {
         (
             path.into(),
-            "the key file is corrupt: every line must be a number and 64 \
-                                 hexadecimal digits"
+            "the key file is corrupt: every line must be a number and 64 hexadecimal digits"
                 .to_owned(),
         )
     })
@@ -450,6 +450,22 @@ mod tests {
             ),
             (Some(secret(2)), Some(secret(1)))
         );
+    }
+
+    #[test]
+    fn a_file_that_is_not_utf8_is_corrupt_instead_of_empty() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = saltern_pubsub::disk::SystemDisk;
+        for file in [RING_FILE, SHARES_FILE] {
+            std::fs::write(dir.path().join(file), b"1 \xff\n").expect("written");
+        }
+
+        for loaded in
+            [Keyring::load(&secret(1), &disk, dir.path()), Keyring::load_shares(&disk, dir.path())]
+        {
+            let (_, reason) = loaded.expect_err("the file is damaged");
+            assert!(reason.contains("the key file is corrupt"), "{reason}");
+        }
     }
 
     #[test]
