@@ -7,6 +7,7 @@
 use super::inventory;
 use super::provider::{
     AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+    is_download_only,
 };
 use super::version::VersionScheme;
 use crate::{Access, Args, FunctionError, Host, HostMut, Program, ProgramOutput};
@@ -27,8 +28,6 @@ const INSTALL_SWITCHES: &[(&str, &str)] = &[
     ("skip_verify", "--allow-unauthenticated"),
     ("force_yes", "--force-yes"),
     ("only_upgrade", "--only-upgrade"),
-    ("downloadonly", "--download-only"),
-    ("download_only", "--download-only"),
     ("update_holds", "--allow-change-held-packages"),
     ("allow_downgrades", "--allow-downgrades"),
 ];
@@ -289,6 +288,7 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
             if enabled { "--install-recommends" } else { "--no-install-recommends" }
         }))
         .args(args.switches(INSTALL_SWITCHES)?)
+        .args(is_download_only(args)?.then_some("--download-only"))
         .args(args.options(RELEASE_OPTIONS)?))
 }
 

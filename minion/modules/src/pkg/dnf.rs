@@ -2,6 +2,7 @@
 
 use super::provider::{
     AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+    is_download_only,
 };
 use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
@@ -22,7 +23,6 @@ const OPTIONS: &[(&str, &str)] = &[
 /// The boolean parameters, each with the dnf option that it enables.
 const SWITCHES: &[(&str, &str)] = &[
     ("skip_verify", "--nogpgcheck"),
-    ("downloadonly", "--downloadonly"),
     ("allowerasing", "--allowerasing"),
     ("security", "--security"),
 ];
@@ -165,5 +165,6 @@ fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host
         .tool("dnf --quiet --assumeyes")
         .args(args.options(OPTIONS)?)
-        .args(args.switches(SWITCHES)?))
+        .args(args.switches(SWITCHES)?)
+        .args(is_download_only(args)?.then_some("--downloadonly")))
 }

@@ -1,6 +1,6 @@
 //! Determines which of the requested packages the host lacks, and installs them.
 
-use super::provider::{AvailableVersions, InstallItem};
+use super::provider::{AvailableVersions, InstallItem, is_download_only};
 use super::requested::{RequestedPackage, VersionRequest};
 use super::{available_versions, inventory, is_newer_than_all, provider, refresh_once};
 use crate::host::cannot;
@@ -90,8 +90,8 @@ impl InstallPlan {
             result?;
         }
 
-        // Salt accepts both spellings of this argument. A download alone leaves nothing to verify.
-        if args.flag("downloadonly", args.flag("download_only", false)?)? {
+        // A download alone leaves nothing to verify.
+        if is_download_only(args)? {
             return Ok(());
         }
 

@@ -4,6 +4,7 @@
 
 use super::provider::{
     AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+    is_download_only,
 };
 use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
@@ -121,7 +122,7 @@ impl PackageProvider for Pacman {
                 .args(args.switches(&[("sysupgrade", "--sysupgrade")])?),
         };
 
-        let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
+        let pacman = pacman.args(is_download_only(args)?.then_some("--downloadonly"));
         let install = pacman
             .args((!reinstall).then_some("--needed"))
             .args(items.iter().map(|item| item.to_argument('=')));
@@ -139,8 +140,11 @@ impl PackageProvider for Pacman {
         host.run(&remove.args(names))?.checked().map(drop)
     }
 
-    fn upgrade(&self, host: &HostMut, _: &Args) -> Result<(), FunctionError> {
-        host.run(&host.tool("pacman --noconfirm --sync --sysupgrade"))?.checked().map(drop)
+    fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
+        let upgrade = host
+            .tool("pacman --noconfirm --sync --sysupgrade")
+            .args(is_download_only(args)?.then_some("--downloadonly"));
+        host.run(&upgrade)?.checked().map(drop)
     }
 }
 

@@ -175,3 +175,9 @@ pub(super) trait PackageProvider {
         )))
     }
 }
+
+/// Returns whether `args` request that packages are downloaded but not installed. Salt accepts both
+/// spellings of the argument.
+pub(super) fn is_download_only(args: &Args) -> Result<bool, FunctionError> {
+    Ok(args.flag("downloadonly", false)? || args.flag("download_only", false)?)
+}

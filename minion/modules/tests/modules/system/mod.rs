@@ -3,6 +3,7 @@
 
 mod accounts;
 mod alternatives;
+mod downloads;
 mod ps_and_disk;
 mod refusals;
 mod repositories;
