@@ -22,6 +22,7 @@
 //!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
 //!   cast                saturating integer conversions
+//!   text                wording shared by the command line and the web UI
 //!   codec               the binary encoding: version, kind and body
 //!   freshness           the proof that a master list is the newest
 //!   crypto              signatures, encryption, and a key shared among several masters
@@ -80,6 +81,7 @@ pub mod settings;
 mod state_result;
 pub mod target;
 pub mod testing;
+pub mod text;
 pub mod time;
 pub mod trace;
 pub mod value;

@@ -3,7 +3,7 @@
 use super::components::{Tone, badge, code, coverage_warning, fact, live_section, table};
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use super::text::{NO_VALUE, plural};
+use super::text::NO_VALUE;
 use crate::http::{HttpError, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, cluster, forecast};
@@ -12,6 +12,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::api::{ClusterStatus, Forecast, MemberStatus};
 use saltern_wire::master::MasterState;
+use saltern_wire::text::plural;
 use saltern_wire::time::{human, human_millis};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use super::html::Path;
 use super::session::{FORM_KEY, Viewer};
-use super::text::plural;
 use maud::{Markup, Render, html};
 use saltern_wire::api::Coverage;
+use saltern_wire::text::plural;
 use saltern_wire::time::human;
 use saltern_wire::{JobId, LogicalTime, MinionId};
 use std::fmt::Display;

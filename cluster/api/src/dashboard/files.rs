@@ -5,7 +5,6 @@ use super::components::{Tone, badge, live_section, table, timestamp};
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::Viewer;
-use super::text::plural;
 use crate::http::{HttpError, Query};
 use crate::routes::Api;
 use crate::routes::extract::Fresh;
@@ -17,6 +16,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::MasterRecord;
+use saltern_wire::text::plural;
 use serde::Deserialize;
 use std::sync::Arc;
 

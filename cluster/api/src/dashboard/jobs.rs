@@ -7,7 +7,7 @@ use super::components::{
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::{plural, truncate};
+use super::text::truncate;
 use super::{json, states};
 use crate::http::{HttpError, Operator, PathPart, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
@@ -24,6 +24,7 @@ use saltern_wire::api::{
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
+use saltern_wire::text::plural;
 use saltern_wire::time::human_millis;
 use saltern_wire::{JobId, LogicalTime, MinionId, RequestId};
 use serde::Deserialize;

@@ -10,7 +10,7 @@ use super::components::{
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab, all_events};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::{NO_VALUE, plural};
+use super::text::NO_VALUE;
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::filter::GlobFilter;
@@ -24,6 +24,7 @@ use saltern_wire::access::Role;
 use saltern_wire::api::{ApiErrorCode, KeyDecision, KeySelection, KeyView};
 use saltern_wire::io::draw;
 use saltern_wire::key::KeyState;
+use saltern_wire::text::plural;
 use saltern_wire::{LogicalTime, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;

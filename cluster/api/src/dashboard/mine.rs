@@ -4,7 +4,6 @@ use super::components::{glob_field, labelled, minion_link, table};
 use super::json;
 use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use super::text::plural;
 use crate::http::{HttpError, Operator, Query};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, mine};
@@ -14,6 +13,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::TargetKind;
+use saltern_wire::text::plural;
 use serde::Deserialize;
 use std::sync::Arc;
 

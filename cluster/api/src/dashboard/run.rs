@@ -6,7 +6,6 @@ use super::components::{
 use super::html::Path;
 use super::layout::{Freshness, Page, Tab};
 use super::session::{PostedForm, Viewer, redirect};
-use super::text::plural;
 use crate::http::{HttpError, JsonBody, Operator, Query};
 use crate::routes::extract::{ClientRequestId, Fresh};
 use crate::routes::{Api, job};
@@ -18,6 +17,7 @@ use maud::{Markup, html};
 use saltern_wire::api::{ApiErrorCode, SubmitJobRequest};
 use saltern_wire::io::draw;
 use saltern_wire::target::{Target, TargetKind};
+use saltern_wire::text::plural;
 use saltern_wire::{Map, MinionId, Ordinal, RequestId};
 use serde::Deserialize;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::components::{Tone, badge, code, fact, job_path, result_link, timestamp_with_age};
 use super::layout::{Freshness, Page, Tab};
 use super::session::Viewer;
-use super::text::{plural, truncate};
+use super::text::truncate;
 use crate::http::{HttpError, Operator};
 use crate::routes::extract::Fresh;
 use crate::routes::{Api, changes};
@@ -14,6 +14,7 @@ use maud::{Markup, html};
 use saltern_delivery::watch::changes::parse_state_results;
 use saltern_wire::api::changes::{Drift, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog::{self, Flag};
+use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
-//! Formatting of counts and long text for pages.
-
-use std::fmt::Display;
+//! Formatting of absent values and long text for pages.
 
 /// The placeholder for a value that is absent or unknown.
 pub const NO_VALUE: &str = "–";
@@ -11,12 +9,6 @@ pub fn truncate(text: &str, max_chars: usize) -> String {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
-}
-
-/// Formats a count of any unsigned type with its noun, such as `1 minion` or `3 minions`.
-pub fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let suffix = if count == N::from(1) { "" } else { "s" };
-    format!("{count} {noun}{suffix}")
 }
 
 #[cfg(test)]

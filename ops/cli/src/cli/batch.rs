@@ -4,9 +4,10 @@
 use super::job::state_word;
 use super::{CliError, Session};
 use crate::output::table::Table;
-use crate::output::{Printable, document, plural};
+use crate::output::{Printable, document};
 use saltern_wire::api::{JobState, JobSummary};
 use saltern_wire::batch::{BatchView, EndReason};
+use saltern_wire::text::plural;
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 

@@ -5,11 +5,12 @@ use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
-use crate::output::{Printable, document, nested, plural};
+use crate::output::{Printable, document, nested};
 use saltern_client::query;
 use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
+use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
 use serde_json::json;
 

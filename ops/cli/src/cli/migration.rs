@@ -6,10 +6,11 @@
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
-use crate::output::{Printable, Screen, document, plural};
+use crate::output::{Printable, Screen, document};
 use saltern_lab::markup::escape_xml;
 use saltern_wire::Value;
 use saltern_wire::migration::{Assessment, FindingKind, TestCase};
+use saltern_wire::text::plural;
 use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -9,7 +9,7 @@
 
 use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
-use crate::output::{Format, Printable, Screen, document, nested, plural};
+use crate::output::{Format, Printable, Screen, document, nested};
 use crate::termination::termination_signal;
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
@@ -19,6 +19,7 @@ use saltern_wire::archive::{
 };
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Entropy;
+use saltern_wire::text::plural;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, Value};
 use schemars::JsonSchema;
 use serde::Serialize;

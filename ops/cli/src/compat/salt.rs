@@ -11,7 +11,6 @@ use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
-use crate::output::plural;
 use saltern_wire::api::{
     ApiErrorCode, MissingMinion, Presence, ReturnView, SubmitJobRequest, SubmittedJob,
 };
@@ -19,6 +18,7 @@ use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::text::plural;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde_json::json;
 use std::collections::BTreeSet;

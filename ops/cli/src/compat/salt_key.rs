@@ -8,12 +8,12 @@
 use super::form::Outputter;
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
-use crate::output::plural;
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;
 use saltern_wire::api::{ApiErrorCode, KeyChanges, KeyDecision, KeySelection, KeyView};
 use saltern_wire::key::KeyState;
 use saltern_wire::target::glob::Glob;
+use saltern_wire::text::plural;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 

@@ -8,13 +8,13 @@
 use super::DemoNarrator;
 use super::report::FailoverReport;
 use super::states::StatesDemo;
-use crate::output::plural;
 use anyhow::Context;
 use saltern_lab::fleet::bring_up::Cluster;
 use saltern_lab::fleet::burst::Burst;
 use saltern_lab::measure::{load, percentile};
 use saltern_lab::probe::{FailoverObservations, FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
+use saltern_wire::text::plural;
 use std::time::Duration;
 
 /// The minimum number of returns that the burst must produce. It determines the number of jobs.

@@ -23,7 +23,6 @@ pub mod tour;
 pub mod web_ui;
 
 use crate::output::Format;
-use crate::output::plural;
 use crate::termination::termination_signal;
 use report::FailoverReport;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -31,6 +30,7 @@ use saltern_lab::fleet::{DIR_PLACEHOLDER, FleetPlan};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::stdio;
 use saltern_wire::io::Clock;
+use saltern_wire::text::plural;
 use std::time::Duration;
 
 /// The maximum time that starting the cluster and running the demo may take with `--once`.

@@ -12,7 +12,6 @@
 //! forecast was wrong.
 
 use super::DemoNarrator;
-use crate::output::plural;
 use anyhow::Context;
 use saltern_client::query;
 use saltern_lab::fleet::bring_up::Cluster;
@@ -22,6 +21,7 @@ use saltern_lab::relay::Distances;
 use saltern_wire::api::{Answer, ClusterStatus, Forecast};
 use saltern_wire::io::Clock;
 use saltern_wire::profile::Profile;
+use saltern_wire::text::plural;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The report on killing the leader during a burst of jobs.
 
 use super::DemoNarrator;
-use crate::output::plural;
+use saltern_wire::text::plural;
 use serde::Serialize;
 
 /// The measurements of the demo in which the leader is killed during a burst of jobs.

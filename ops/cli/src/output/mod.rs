@@ -28,7 +28,6 @@ pub use screen::Screen;
 
 use saltern_wire::Value;
 use serde::Serialize;
-use std::fmt::Display;
 
 /// The format in which data is written to stdout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -96,10 +95,4 @@ pub fn text(result: &dyn Printable, format: Format) -> String {
         Format::Ndjson => result.lines().iter().map(ndjson::line).collect(),
         Format::Table => result.table().text(),
     }
-}
-
-/// Formats a count with its noun, such as `1 minion` or `3 minions`.
-pub fn plural<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let suffix = if count == N::from(1) { "" } else { "s" };
-    format!("{count} {noun}{suffix}")
 }

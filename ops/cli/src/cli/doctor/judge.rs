@@ -3,10 +3,10 @@
 //! A finding states the measured value, the limit if there is one, and the recommended fix.
 
 use super::Finding;
-use crate::output::plural;
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::profile::{Profile, ProfileChoice};
+use saltern_wire::text::plural;
 use saltern_wire::time::{human, latency};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! uses neither gets no findings.
 
 use super::Finding;
-use crate::output::plural;
 use saltern_wire::pillar::PillarReport;
+use saltern_wire::text::plural;
 
 const CHECK: &str = "pillar";
 

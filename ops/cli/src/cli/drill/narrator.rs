@@ -3,10 +3,10 @@
 //! The drill never depends on this output. A closed terminal or pipe must not interrupt the undoing
 //! of faults, so write errors are ignored.
 
-use crate::output::plural;
 use saltern_drill::note::{Note, Phase};
 use saltern_drill::runner::DrillObserver;
 use saltern_pubsub::stdio;
+use saltern_wire::text::plural;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
