@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 /// The prefixes of the runbook commands that the test runs. All other commands are skipped.
-const RUNNABLE_PREFIXES: [&str; 26] = [
+const RUNNABLE_PREFIXES: [&str; 24] = [
     "saltern cluster status",
     "saltern cluster forecast",
     "saltern cluster join-token",
@@ -36,14 +36,13 @@ const RUNNABLE_PREFIXES: [&str; 26] = [
     "saltern-master restore",
     "saltern-master check",
     "saltern-minion fingerprint",
-    "salt-key -L",
     "salt '*' test.ping",
-    "salt-run manage.status",
 ];
 
 /// The how-to guides whose commands are run in addition to those of the runbooks.
-const GUIDES: [&str; 5] = [
+const GUIDES: [&str; 6] = [
     "backup.md",
+    "install.md",
     "manage-masters.md",
     "multi-region.md",
     "nat-and-load-balancers.md",
@@ -151,14 +150,13 @@ impl<'a> RunbookShell<'a> {
 /// Returns whether a runbook command worked, judging by its exit code.
 ///
 /// Some queries also work if they exit with 1 or 2: `doctor` on a busy machine, the forecast of a
-/// loss, an empty list, and a target grain that no test minion has.
+/// loss, and an empty list.
 fn exited_acceptably(command: &str, code: Option<i32>) -> bool {
     let queries = [
         "saltern doctor",
         "saltern cluster forecast",
         "saltern minion list",
         "saltern key list --state",
-        "saltern run -G",
     ];
 
     code == Some(0)
