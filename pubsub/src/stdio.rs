@@ -67,9 +67,15 @@ impl Write for LogMessageWriter {
 /// Fails if the write fails for any other reason.
 pub fn print(text: impl Display) -> Result<(), StdoutError> {
     let mut stdout = io::stdout().lock();
-    match write!(stdout, "{text}").and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(StdoutError(error)),
-        Ok(()) | Err(_) => Ok(()),
+    let written = write!(stdout, "{text}").and_then(|()| stdout.flush());
+    ignore_closed_pipe(written).map_err(StdoutError)
+}
+
+/// Returns the result of a write, but treats it as a success if the reader has closed the pipe.
+pub fn ignore_closed_pipe(written: io::Result<()>) -> io::Result<()> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        other => other,
     }
 }
 

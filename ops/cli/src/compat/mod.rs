@@ -206,12 +206,13 @@ impl CommonOptions {
     }
 
     /// Prints a message for the operator. It goes to standard output as in Salt, or to standard
-    /// error if the output format is JSON.
+    /// error if the output format is JSON. A closed pipe is not an error, because the command may
+    /// still have changes to make.
     fn print_message(&self, message: &str, session: &mut Session) -> std::io::Result<()> {
         if self.is_json() {
             session.screen.note(message)
         } else {
-            session.screen.write_data(&format!("{message}\n"))
+            stdio::ignore_closed_pipe(session.screen.write_data(&format!("{message}\n")))
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::table::Table;
 use super::{ColorWhen, Format, Printable, style};
+use saltern_pubsub::stdio;
 use saltern_wire::Value;
 use std::io::{self, Write};
 
@@ -123,11 +124,13 @@ impl Screen {
         self.err.flush()
     }
 
-    /// Writes a line to stderr.
+    /// Writes a line to stderr. Discards it if the reader has closed the pipe, so that a progress
+    /// message cannot interrupt a change.
     ///
-    /// Fails if stderr cannot be written.
+    /// Fails if stderr cannot be written for any other reason.
     pub fn note(&mut self, line: &str) -> io::Result<()> {
-        write_and_flush(&mut self.err, &format!("{line}\n"), self.color_err)
+        let written = write_and_flush(&mut self.err, &format!("{line}\n"), self.color_err);
+        stdio::ignore_closed_pipe(written)
     }
 
     /// Writes `WARNING: <line>` to stderr.

@@ -216,3 +216,40 @@ async fn closed_stdout_exits_silently_with_141() {
         assert_eq!(wait_for_exit(child).await, (Some(141), String::new()), "{arguments:?}");
     }
 }
+
+/// `salt-key` prints a message before and after each change, to stdout or, with JSON output, to
+/// stderr. It must change every key even if nobody reads these messages.
+#[tokio::test]
+async fn salt_key_changes_every_key_even_if_its_output_is_closed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = |minion: &str| {
+        json!({
+            "minion": minion, "state": "accepted", "fingerprint": "ab".repeat(32), "submitted": 5,
+        })
+    };
+
+    for format in ["nested", "json"] {
+        let master = FakeMaster::start(dir.path(), format, move |request| {
+            if request.line.starts_with("GET") {
+                ok_reply(json!([key("web-a"), key("web-b")]))
+            } else {
+                ok_reply(json!({"changed": [key("web-a")]}))
+            }
+        });
+        let closed_pipe = || std::io::pipe().expect("a pipe").1;
+        let child = Command::new(env!("CARGO_BIN_EXE_saltern"))
+            .arg0("salt-key")
+            .args(["-d", "web-*", "-y", "--out", format])
+            .env_clear()
+            .env("SALTERN_SERVER", format!("unix://{}", master.path.display()))
+            .stdout(closed_pipe())
+            .stderr(closed_pipe())
+            .spawn()
+            .expect("it starts");
+        wait_for_exit(child).await;
+
+        let requests = master.requests();
+        let deletions = requests.iter().filter(|request| request.line.starts_with("POST")).count();
+        assert_eq!(deletions, 2, "{format}");
+    }
+}
