@@ -289,6 +289,12 @@ fn every_key_that_is_a_cluster_setting_reaches_the_cluster() {
 }
 
 #[test]
+fn a_cluster_setting_out_of_range_is_refused_with_its_range() {
+    let text = refused("id: m1\nkeepalive_interval_ms: 0\n");
+    assert!(text.contains("keepalive_interval_ms: it must be an integer from 100 to"), "{text}");
+}
+
+#[test]
 fn a_cluster_setting_without_a_key_is_refused_with_its_command() {
     let text = refused("id: m1\npending_keys_max: 5\n");
     assert!(text.contains("saltern config set pending_keys_max VALUE"), "{text}");

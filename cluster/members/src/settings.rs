@@ -23,7 +23,7 @@ use saltern_consensus::handle::{Consensus, ProposeRequest};
 use saltern_store::command::{Command, SettingsCommand};
 use saltern_wire::Value;
 use saltern_wire::io::{Address, Disk, Link, Listener, TransportError};
-use saltern_wire::settings::{ConfiguredSettings, SettingError};
+use saltern_wire::settings::{ConfiguredSettings, SettingError, Settings};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ const AUTO_ACCEPT: &str = "auto_accept";
 /// The reason why a cluster setting cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidSetting {
-    /// The name is unknown, or the value has the wrong type.
+    /// The name is unknown, or the value has the wrong type or is out of range.
     #[error(transparent)]
     Malformed(#[from] SettingError),
     /// The value does not suit this cluster. The text names the reason and the remedy.
@@ -70,14 +70,15 @@ pub enum InvalidSetting {
 /// There are two commands when `profile` becomes `auto` and the round trips have been measured. The
 /// second one sets `timing`.
 ///
-/// Fails with `Malformed` for an unknown name or a value of the wrong type. Fails with `Unsuitable`
-/// for `timing`, for a profile that does not fit the measured latency, and for a region without
-/// masters.
+/// Fails with `Malformed` for an unknown name or a value of the wrong type or out of range. Fails
+/// with `Unsuitable` for `timing`, for a profile that does not fit the measured latency, and for a
+/// region without masters.
 pub fn plan_change(
     consensus: &Consensus,
     name: &str,
     value: &Value,
 ) -> Result<Vec<Command>, InvalidSetting> {
+    Settings::check_range(name, value)?;
     let changed = consensus.tables().settings().with(name, value)?;
     let set = |name: &str, value: Value| {
         Command::Settings(SettingsCommand::Set { name: name.into(), value })

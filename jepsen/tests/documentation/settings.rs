@@ -29,9 +29,16 @@ concern only one master or minion are in [Configuration files](configuration.md)
 /// The words with which the last paragraph of a setting's doc comment begins.
 const CHANGE_PREFIX: &str = "A change ";
 
-/// Returns the type and range of the setting with the schema `property`. `root` is the schema of
-/// all settings.
-fn type_and_range(property: &Value, root: &Value) -> String {
+/// Returns the type and range of the setting `name` with the schema `property`. `root` is the
+/// schema of all settings.
+fn type_and_range(name: &str, property: &Value, root: &Value) -> String {
+    if let Some(range) = Settings::range(name) {
+        return match *range.end() {
+            u64::MAX => format!("integer, {} or greater", range.start()),
+            end => format!("integer from {} to {end}", range.start()),
+        };
+    }
+
     if let Some(reference) = property["$ref"].as_str() {
         let definition = root.pointer(reference.trim_start_matches('#')).expect("a definition");
         let variants = definition["oneOf"].as_array().expect("an enum with doc comments");
@@ -39,11 +46,9 @@ fn type_and_range(property: &Value, root: &Value) -> String {
         return format!("one of {}", code_list(names));
     }
 
-    match (property["type"].as_str(), property["format"].as_str()) {
-        (Some("integer"), Some("uint32")) => format!("integer from 0 to {}", u32::MAX),
-        (Some("integer"), Some("uint64")) => "integer, 0 or greater".into(),
-        (Some("boolean"), _) => "`true` or `false`".into(),
-        (Some("string"), _) => "string".into(),
+    match property["type"].as_str() {
+        Some("boolean") => "`true` or `false`".into(),
+        Some("string") => "string".into(),
         _ => panic!("the reference cannot describe the type {property}"),
     }
 }
@@ -74,7 +79,7 @@ fn the_settings_reference_is_up_to_date() {
 
         text += &format!("\n## `{name}`\n\n{}\n\n", paragraphs(description));
         text += &format!("{}\n\n", paragraphs(change));
-        text += &format!("- Type: {}\n", type_and_range(property, &root));
+        text += &format!("- Type: {}\n", type_and_range(name, property, &root));
         text += &format!("- Default: {}\n", render_default(&default));
         if MasterKeys::keys().any(|key| key.name == name.as_str()) {
             text += &format!("- Key in `master.yaml`: [`{name}`](configuration.md#{name})\n");

@@ -8,6 +8,45 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
+
+/// The upper limit of a setting in seconds: ten years, which in practice means "never".
+const SECONDS_MAX: u64 = 10 * 365 * 24 * 3600;
+
+/// The upper limit of a setting that counts something, which is the limit of its type.
+const COUNT_MAX: u64 = u32::MAX as u64;
+
+/// One hour in milliseconds.
+const HOUR_MS: u64 = 3600 * 1000;
+
+/// The values that an operator can choose for each numeric setting.
+const RANGES: &[(&str, RangeInclusive<u64>)] = &[
+    ("api_requests_per_second", 0..=COUNT_MAX),
+    ("attach_per_second", 0..=COUNT_MAX),
+    ("audit_keep_seconds", 60..=SECONDS_MAX),
+    ("auth_max_stale_seconds", 60..=SECONDS_MAX),
+    ("auto_replace_seconds", 10..=SECONDS_MAX),
+    ("drain_spread_ms", 0..=HOUR_MS),
+    ("drill_canary", 0..=u64::MAX),
+    ("failback_per_second", 0..=COUNT_MAX),
+    ("failback_seconds", 1..=SECONDS_MAX),
+    ("file_recv_bytes_max", 0..=u64::MAX),
+    // Seven days is also the limit of `--ttl`.
+    ("job_ttl_ms", 1_000..=7 * 24 * HOUR_MS),
+    ("keep_jobs_seconds", 60..=SECONDS_MAX),
+    ("keepalive_interval_ms", 100..=HOUR_MS),
+    ("min_voters", 1..=crate::limits::MASTERS_MAX as u64),
+    ("offer_again_ms", 200..=HOUR_MS),
+    ("open_jobs_max", 1..=COUNT_MAX),
+    ("pending_keys_max", 0..=COUNT_MAX),
+    ("pending_keys_seconds", 10..=SECONDS_MAX),
+    ("preferred_region_seconds", 1..=SECONDS_MAX),
+    // Minions never wait for longer than this.
+    ("reconnect_window_ms_max", 0..=30_000),
+    // Minions never send a larger return.
+    ("return_bytes_max", 100..=crate::limits::RETURN_BYTES_MAX as u64),
+    ("snapshot_mib_per_second", 0..=COUNT_MAX),
+];
 
 /// The values that one master's configuration file gives for cluster settings, by setting name.
 pub type ConfiguredSettings = BTreeMap<String, crate::Value>;
@@ -129,8 +168,7 @@ pub struct Settings {
     pub drain_spread_ms: u64,
 
     /// How long a master waits before it sends a job again to a minion that has not accepted it, in
-    /// milliseconds. The delay doubles with each further attempt, up to three times. Values below
-    /// 200 are treated as 200.
+    /// milliseconds. The delay doubles with each further attempt, up to three times.
     ///
     /// A change takes effect immediately.
     pub offer_again_ms: u64,
@@ -142,8 +180,7 @@ pub struct Settings {
     pub attach_per_second: u32,
 
     /// The longest period over which the minions of a failed master spread their first attempts to
-    /// connect to other masters, in milliseconds. With 0, they all try at once. Minions treat
-    /// values above 30000 as 30000.
+    /// connect to other masters, in milliseconds. With 0, they all try at once.
     ///
     /// A change takes effect with each master's next keepalive.
     pub reconnect_window_ms_max: u64,
@@ -286,6 +323,30 @@ impl fmt::Display for OverriddenSetting {
 }
 
 impl Settings {
+    /// Returns the values that an operator can choose for the setting `name`, or `None` if there is
+    /// no numeric setting with that name.
+    pub fn range(name: &str) -> Option<&'static RangeInclusive<u64>> {
+        RANGES.iter().find(|(setting, _)| *setting == name).map(|(_, range)| range)
+    }
+
+    /// Checks a value that an operator has chosen, before it is proposed to the cluster.
+    ///
+    /// Fails with `Value` if `name` is a numeric setting and `value` is not an integer in its
+    /// range. [`Self::with`] does not check this, because the state machine calls it, and must
+    /// apply an existing log entry in the same way even if a later version changes a range.
+    pub fn check_range(name: &str, value: &crate::Value) -> Result<(), SettingError> {
+        let Some(range) = Self::range(name) else { return Ok(()) };
+        if value.as_u64().is_some_and(|number| range.contains(&number)) {
+            return Ok(());
+        }
+
+        Err(SettingError::Value {
+            name: name.into(),
+            value: value.to_string(),
+            cause: format!("it must be an integer from {} to {}", range.start(), range.end()),
+        })
+    }
+
     /// Returns the value of the setting `name`, or `None` if there is no such setting.
     pub fn get(&self, name: &str) -> Option<crate::Value> {
         serde_json::to_value(self).ok()?.get(name).cloned()
@@ -374,5 +435,29 @@ mod tests {
             .expect_err("no number")
             .to_string();
         assert!(wrong.contains("soon"), "{wrong}");
+    }
+
+    #[test]
+    fn every_numeric_setting_has_a_range_that_fits_its_type_and_default() {
+        let defaults = serde_json::to_value(Settings::default()).expect("JSON");
+        for (name, default) in defaults.as_object().expect("a struct") {
+            assert_eq!(Settings::range(name).is_some(), default.is_number(), "{name}");
+            assert_eq!(Settings::check_range(name, default), Ok(()));
+        }
+
+        for (name, range) in RANGES {
+            for limit in [json!(range.start()), json!(range.end())] {
+                assert_eq!(Settings::check_range(name, &limit), Ok(()));
+                Settings::default().with(name, &limit).expect("the limit fits the type");
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_out_of_range_is_rejected_with_the_range() {
+        for value in [json!(0), json!(999), json!(604_800_001), json!(-1), json!("soon")] {
+            let error = Settings::check_range("job_ttl_ms", &value).expect_err("out of range");
+            assert!(error.to_string().ends_with("an integer from 1000 to 604800000"), "{error}");
+        }
     }
 }

@@ -252,6 +252,7 @@ fn backup_plan(keys: &MasterKeys) -> Result<Option<BackupPlan>, ConfigError> {
 fn initial_settings(configured: &ConfiguredSettings) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for (name, value) in configured {
+        Settings::check_range(name, value).or_else(|error| contradiction(error.to_string()))?;
         settings = settings.with(name, value).or_else(|error| contradiction(error.to_string()))?;
     }
     Ok(settings)

@@ -140,6 +140,7 @@ mod tests {
         assert_eq!(seen.len(), NAMES.len(), "{seen:?}");
         assert!(seen.values().all(|value| *value == 0), "{seen:?}");
         for (name, base) in NAMES {
+            Settings::check_range(name, &(base * 100).into()).expect("a long run stays in range");
             let set = Settings::default().with(name, &(base + 7).into()).expect("it fits");
             assert_eq!(values(&serde_json::to_value(set).expect("JSON"))[name], base + 7);
         }

@@ -86,6 +86,8 @@ async fn a_command_is_rejected_if_the_master_has_a_different_ca() -> anyhow::Res
         shell.check_output(&line, 77, &["this master belongs to another cluster"])?;
     }
 
+    // A value that is out of range does not change it either.
+    shell.check_output("saltern config set job_ttl_ms 0 2>&1; true", 0, &["from 1000 to"])?;
     shell.check_output("saltern config get job_ttl_ms", 0, &["1111"])?;
     shell.check_output(
         "saltern --ca-file /dev/null key list 2>&1",
