@@ -38,7 +38,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     // While master-3 is down, the commands report that edits are not published.
     let offline = "file_roots of base: edits are not published, because master master-3, which watches the directories, is not responding";
     shell.retry(
-        "saltern doctor --no-local | grep 'members of master-3: the master is not responding'",
+        "saltern doctor --no-local | grep 'master-3: members: the master is not responding'",
     )?;
     shell.check_output(
         "saltern doctor --no-local",

@@ -132,7 +132,7 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
     let overridden =
         "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
     wait_for_log(&test_cluster, 2, overridden).await?;
-    shell.retry("saltern doctor --no-local | grep 'ERROR settings of master-3'")?;
+    shell.retry("saltern doctor --no-local | grep 'ERROR  master-3: settings'")?;
     shell.check_output(
         "saltern doctor --no-local",
         1,

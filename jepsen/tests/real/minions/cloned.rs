@@ -55,7 +55,7 @@ async fn check_clone_detection(masters: usize) -> anyhow::Result<()> {
     shell.check_output(
         "saltern doctor --no-local",
         1,
-        &["minions of minion-1: cloned", "key accept --fingerprint"],
+        &["minion-1: minions: cloned", "key accept --fingerprint"],
     )?;
 
     // The clone also appears in the metrics and in the event stream.

@@ -52,7 +52,7 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
         shell.check_output(
             "saltern doctor --no-local",
             1,
-            &["minions of minion-1", "left on device"],
+            &["minion-1: minions", "left on device"],
         )?;
         shell.check_output(&format!("salt minion-1 cmd.run 'ls {data}'"), 0, &["fill"])?;
         shell.check_output(

@@ -142,7 +142,7 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
         .args(["doctor", "--no-local"])
         .env("SALTERN_SERVER", fleet.server_list())
         .env("NO_COLOR", "1");
-    let expected = ["congestion of master-1, master-2, minion-1", "modprobe tcp_absent"];
+    let expected = ["master-1, master-2, minion-1: congestion", "modprobe tcp_absent"];
     crate::support::shell::check_command_output("saltern doctor", &doctor.output()?, 1, &expected)
         .map(drop)
 }

@@ -585,7 +585,7 @@ async fn a_master_that_deals_wrong_key_parts_is_reported_and_skipped() -> Result
 
     // The operator is told which master cheated.
     let thief = &masters[0].name;
-    let finding = format!("ERROR certificates of {thief}: ");
+    let finding = format!("ERROR  {thief}: certificates: ");
     let report = format!("reports that {thief} sent it an invalid share of the CA key");
     shell.check_output(&format!("{saltern} doctor --no-local"), 1, &[&finding, &report])?;
     shell.check_output(&format!("{saltern} cluster rotate-secrets --show"), 0, &[&report])?;

@@ -160,10 +160,10 @@ async fn doctor_reports_and_counts_problems() {
     // Exit code 1 means that the doctor found problems.
     let output = saltern(&[&master.server_option(), "doctor", "--no-local"]).await;
     assert!(
-        output.code == 1 && output.out.contains("ERROR quorum of cluster: quorum NO"),
+        output.code == 1 && output.out.contains("ERROR  cluster: quorum: quorum NO"),
         "{output:?}"
     );
-    assert!(output.out.contains("ERROR ports of m1: unreachable from this machine"), "{output:?}");
+    assert!(output.out.contains("ERROR  m1: ports: unreachable from this machine"), "{output:?}");
     output.assert_stderr_contains("ERROR: doctor found 2 problems; see the lines marked ERROR");
 }
 

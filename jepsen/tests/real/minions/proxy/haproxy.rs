@@ -56,9 +56,9 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
     proxied.add_minions(minion_config).await?;
     let doctor = proxied.operator("doctor --no-local");
     proxied.shell.retry(&format!(
-        "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s publish port'"
+        "{doctor} | grep 'warn   minion-5: minions: cannot reach the master.s publish port'"
     ))?;
-    proxied.shell.retry(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
+    proxied.shell.retry(&format!("{doctor} | grep 'own addresses are not reachable'"))?;
     proxied.shell.retry("grep 'set .publish_port. if it is forwarded' $LAB/minion-5/log")?;
 
     let survivors = proxied.kill_the_leader_during_a_burst().await?;

@@ -460,14 +460,7 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
 pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in probes {
-        // A port has a `cause` only if the connection to it failed.
-        let closed: Vec<String> = master
-            .ports
-            .iter()
-            .filter_map(|(purpose, address, cause)| {
-                Some(format!("{purpose} {address} ({})", cause.as_ref()?))
-            })
-            .collect();
+        let closed = describe_closed_ports(master);
 
         findings.push(if closed.is_empty() {
             let open: Vec<&str> =
@@ -480,7 +473,7 @@ pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
             Finding::error(
                 "ports",
                 &master.name,
-                format!("unreachable from this machine: {}", closed.join(", ")),
+                format!("unreachable from this machine: {}", closed.join("; ")),
                 remedy,
             )
         });
@@ -490,6 +483,20 @@ pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
     }
 
     findings
+}
+
+/// Describes the unreachable ports of `master`. Ports that failed for the same reason share one
+/// description.
+fn describe_closed_ports(master: &MasterProbe) -> Vec<String> {
+    let mut ports_by_cause: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (purpose, address, cause) in &master.ports {
+        // A port has a `cause` only if the connection to it failed.
+        if let Some(cause) = cause {
+            ports_by_cause.entry(cause).or_default().push(format!("{address} ({purpose})"));
+        }
+    }
+
+    ports_by_cause.iter().map(|(cause, ports)| format!("{}: {cause}", ports.join(", "))).collect()
 }
 
 /// Returns a warning if this machine seems to be outside the masters' network, and otherwise
@@ -629,7 +636,7 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
     for (process, files_max) in &local.files_max {
         let text = format!(
             "saltern-master (process {process}) has a limit of {files_max} open files; it needs \
-             {needed} to serve {} on its own",
+             {needed} if the whole fleet ({}) connects to it",
             plural(status.minions_accepted, "minion")
         );
 
@@ -871,7 +878,7 @@ mod tests {
             &master(|m| m.ports[0].2 = Some("refused".into())),
             "ports",
             Verdict::Error,
-            "m:4505 (refused)",
+            "m:4505 (publish): refused",
         );
 
         assert_finding(
@@ -967,7 +974,7 @@ mod tests {
             &local(|l| l.files_max = [(7, 1_024)].into()),
             "limits",
             Verdict::Error,
-            "needs 2248",
+            "needs 2248 if the whole fleet (100 minions) connects to it",
         );
 
         assert_finding(
@@ -976,5 +983,21 @@ mod tests {
             Verdict::Warning,
             "not synchronised",
         );
+    }
+
+    #[test]
+    fn ports_that_fail_for_the_same_reason_share_it() {
+        let port =
+            |purpose, address: &str, cause: &str| (purpose, address.into(), Some(cause.into()));
+        let ports = vec![
+            port("publish", "m:4505", "refused"),
+            port("masters", "m:4510", "timed out"),
+            port("API", "m:4511", "refused"),
+        ];
+
+        let findings = judge_probes(&[MasterProbe { ports, ..MasterProbe::default() }]);
+
+        let expected = "m:4505 (publish), m:4511 (API): refused; m:4510 (masters): timed out";
+        assert_finding(&findings, "ports", Verdict::Error, expected);
     }
 }

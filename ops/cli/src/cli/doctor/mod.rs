@@ -221,16 +221,16 @@ impl Printable for Findings {
         let mut out = String::new();
         for finding in &self.0 {
             let (label, color) = verdict_label(finding.verdict);
-            let head = format!("{} of {}", finding.check, finding.subject);
+            let head = format!("{}: {}", finding.subject, finding.check.replace('_', " "));
             out += &format!(
-                "{} {}: {}\n",
+                "{}  {}: {}\n",
                 style::paint(color, label),
                 style::paint(HEAD, &style::sanitize(&head)),
                 style::sanitize(&finding.text)
             );
 
             if let Some(remedy) = &finding.remedy {
-                out += &format!("      → {}\n", style::sanitize(remedy));
+                out += &format!("       → {}\n", style::sanitize(remedy));
             }
         }
 
