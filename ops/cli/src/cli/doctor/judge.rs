@@ -2,7 +2,7 @@
 //!
 //! A finding states the measured value, the limit if there is one, and the recommended fix.
 
-use super::Finding;
+use super::{DEFAULT_DATA_DIR, Finding};
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::profile::{Profile, ProfileChoice};
@@ -79,6 +79,8 @@ pub struct MasterProbe {
 pub struct LocalMeasurements {
     /// The data directory whose disk was measured.
     pub dir: String,
+    /// Whether that directory exists.
+    pub dir_exists: bool,
     /// The median and 99th-percentile latency of a synced 4 KiB write, in microseconds, or the
     /// reason why it could not be measured.
     pub sync_us: Option<Result<(u64, u64), String>>,
@@ -611,6 +613,12 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
         None => {}
     }
 
+    // The remaining checks concern a master. A missing directory is still reported if the operator
+    // chose it, or if a master is running here.
+    if !local.dir_exists && local.dir == DEFAULT_DATA_DIR && local.files_max.is_empty() {
+        return findings;
+    }
+
     findings
         .extend(local.sync_us.as_ref().map(|measured| judge_sync_latency(&local.dir, measured)));
     if let Some((free, total)) = local.space.filter(|(_, total)| *total > 0) {
@@ -925,6 +933,7 @@ mod tests {
         let local = |change: fn(&mut LocalMeasurements)| {
             let mut local = LocalMeasurements {
                 dir: "/d".into(),
+                dir_exists: true,
                 sync_us: Some(Ok((900, 4_000))),
                 space: Some((50 << 30, 100 << 30)),
                 files_max: [(7, 65_536)].into(),
@@ -999,5 +1008,22 @@ mod tests {
 
         let expected = "m:4505 (publish), m:4511 (API): refused; m:4510 (masters): timed out";
         assert_finding(&findings, "ports", Verdict::Error, expected);
+    }
+
+    #[test]
+    fn a_machine_without_a_master_gets_no_disk_warning() {
+        let status = status(|_| {});
+        let workstation = LocalMeasurements {
+            dir: DEFAULT_DATA_DIR.into(),
+            sync_us: Some(Err("not found".into())),
+            ..LocalMeasurements::default()
+        };
+        assert_eq!(faults(&judge_local(&workstation, &status)), []);
+
+        let chosen_dir = LocalMeasurements { dir: "/d".into(), ..workstation.clone() };
+        let master = LocalMeasurements { files_max: [(7, 65_536)].into(), ..workstation };
+        for local in [chosen_dir, master] {
+            assert_finding(&judge_local(&local, &status), "disk", Verdict::Warning, "not found");
+        }
     }
 }

@@ -29,6 +29,9 @@ use std::sync::Arc;
 
 use judge::{judge_cluster, judge_local, judge_probes};
 
+/// The data directory of a master whose configuration specifies no other.
+const DEFAULT_DATA_DIR: &str = "/var/lib/saltern/master";
+
 /// The arguments of `saltern doctor`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "Example:\n  saltern doctor -o table\n\n\
@@ -37,7 +40,7 @@ use judge::{judge_cluster, judge_local, judge_probes};
 pub struct DoctorArguments {
     /// The data directory of the master on this machine, whose disk is checked for free space and
     /// write latency
-    #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// Skip the checks of this machine's clock, disk and open-file limits
     #[arg(long)]

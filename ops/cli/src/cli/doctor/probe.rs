@@ -171,6 +171,7 @@ pub async fn measure_this_machine(dir: &Path) -> LocalMeasurements {
     ));
     LocalMeasurements {
         dir: dir.display().to_string(),
+        dir_exists: dir.exists(),
         sync_us: Some(sync_us),
         space,
         files_max,
