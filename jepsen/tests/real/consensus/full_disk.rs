@@ -153,6 +153,8 @@ async fn a_master_below_its_disk_reserve_rejects_writes_while_the_others_continu
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
     fixture.test_cluster.start_master(1)?;
     fixture.wait_for_disk_full_error(1).await?;
+    let doctor = describe_output(&fixture.test_cluster.saltern(&[0], &["doctor", "--no-local"])?);
+    ensure!(doctor.contains("master-2: disk: only "), "{doctor}");
     fixture.write(&[0, 2], 20).await?;
     for number in [0, 2] {
         fixture.wait_for_latest_value(number).await?;

@@ -58,7 +58,7 @@ const CERTIFICATE_UNLIMITED_DAYS: i64 = 1_000 * 365;
 /// run at least daily.
 const BACKUP_OLD_S: u64 = 2 * 86_400;
 
-/// The results of probing one master's ports, certificate and clock from this machine.
+/// The results of probing one master's ports, certificate, clock and disk from this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MasterProbe {
     /// The master's name.
@@ -72,6 +72,8 @@ pub struct MasterProbe {
     /// The number of seconds by which the master's clock is ahead of this machine's (negative if
     /// behind). `None` if the master did not report its time.
     pub clock_ahead_s: Option<i64>,
+    /// The master's own message, if it reports that its free disk space is below its reserve.
+    pub disk_failure: Option<String>,
 }
 
 /// The measurements that doctor took on this machine.
@@ -457,8 +459,8 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     })
 }
 
-/// Evaluates the probes of all masters, and returns findings about each master's ports, certificate
-/// and clock.
+/// Evaluates the probes of all masters, and returns findings about each master's ports,
+/// certificate, clock and disk.
 pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for master in probes {
@@ -482,6 +484,7 @@ pub fn judge_probes(probes: &[MasterProbe]) -> Vec<Finding> {
 
         findings.extend(judge_certificate(master));
         findings.extend(judge_clock(master));
+        findings.extend(judge_disk_reserve(master));
     }
 
     findings
@@ -592,6 +595,14 @@ fn judge_clock(master: &MasterProbe) -> Option<Finding> {
         apart if apart <= CLOCK_ERROR_S => Finding::warning("clock", &master.name, text, remedy),
         _ => Finding::error("clock", &master.name, text, remedy),
     })
+}
+
+/// Returns an error if a master reports that its free disk space is below its reserve.
+fn judge_disk_reserve(master: &MasterProbe) -> Option<Finding> {
+    let failure = master.disk_failure.as_ref()?;
+    let remedy = "the master rejects writes until it has more free space; see \
+                  runbook/disk-full.md in the documentation";
+    Some(Finding::error("disk", &master.name, failure, remedy))
 }
 
 /// Evaluates the measurements of this machine: clock synchronisation, fsync latency, free disk
@@ -868,6 +879,7 @@ mod tests {
                 ports: vec![("publish", "m:4505".into(), None)],
                 certificate: Some(Ok(900)),
                 clock_ahead_s: Some(-1),
+                disk_failure: None,
             };
 
             change(&mut probe);
@@ -1025,5 +1037,12 @@ mod tests {
         for local in [chosen_dir, master] {
             assert_finding(&judge_local(&local, &status), "disk", Verdict::Warning, "not found");
         }
+    }
+
+    #[test]
+    fn a_master_below_its_disk_reserve_is_an_error() {
+        let probe =
+            MasterProbe { disk_failure: Some("only 3 MiB".into()), ..MasterProbe::default() };
+        assert_finding(&judge_probes(&[probe]), "disk", Verdict::Error, "only 3 MiB");
     }
 }

@@ -29,8 +29,8 @@ const SYNCS: usize = 50;
 /// The size of one synced write in bytes, which is about that of a small batch of log entries.
 const SYNC_BYTES: usize = 4_096;
 
-/// The maximum number of bytes of an HTTP response head that are read to find its `Date` header.
-const HEAD_BYTES_MAX: usize = 8_192;
+/// The maximum number of bytes of an HTTP response that are read. It has only a few short lines.
+const RESPONSE_BYTES_MAX: usize = 8_192;
 
 /// Probes the ports, certificate and clock of all masters concurrently.
 pub async fn probe_masters(status: &ClusterStatus) -> Vec<MasterProbe> {
@@ -38,8 +38,8 @@ pub async fn probe_masters(status: &ClusterStatus) -> Vec<MasterProbe> {
     futures::future::join_all(probes).await
 }
 
-/// Connects to the four ports of one master, and reads its certificate and clock from the API port.
-/// `ca` is the fingerprint of the CA that must have signed the certificate.
+/// Connects to the four ports of one master, and reads its certificate, clock and disk state from
+/// the API port. `ca` is the fingerprint of the CA that must have signed the certificate.
 async fn probe_master(member: &MemberStatus, ca: Fingerprint) -> MasterProbe {
     let endpoints = &member.endpoints;
     let named = [
@@ -54,13 +54,17 @@ async fn probe_master(member: &MemberStatus, ca: Fingerprint) -> MasterProbe {
     });
     let ports = futures::future::join_all(attempts).await;
 
-    let (certificate, clock_ahead_s) =
-        match timeout(PROBE_TIMEOUT, probe_certificate_and_clock(&endpoints.api, ca)).await {
-            Ok(Ok((days, ahead))) => (Some(Ok(days)), ahead),
-            Ok(Err(HandshakeFailure::Untrusted(cause))) => (Some(Err(cause)), None),
-            Ok(Err(HandshakeFailure::Unreachable)) | Err(_) => (None, None),
-        };
-    MasterProbe { name: member.name.clone(), ports, certificate, clock_ahead_s }
+    let mut probe = MasterProbe { name: member.name.clone(), ports, ..MasterProbe::default() };
+    match timeout(PROBE_TIMEOUT, probe_api(&endpoints.api, ca)).await {
+        Ok(Ok(api)) => {
+            probe.certificate = Some(Ok(api.certificate_days));
+            probe.clock_ahead_s = api.clock_ahead_s;
+            probe.disk_failure = api.disk_failure;
+        }
+        Ok(Err(HandshakeFailure::Untrusted(cause))) => probe.certificate = Some(Err(cause)),
+        Ok(Err(HandshakeFailure::Unreachable)) | Err(_) => {}
+    }
+    probe
 }
 
 /// Tries a TCP connection to `address`. Returns the error text, or `None` if it succeeds.
@@ -72,6 +76,16 @@ async fn connect_error(address: &Address) -> Option<String> {
     }
 }
 
+/// The information that one connection to a master's API provides.
+struct ApiProbe {
+    /// The number of days until the certificate expires.
+    certificate_days: i64,
+    /// The number of seconds by which the master's clock is ahead, if it reported its time.
+    clock_ahead_s: Option<i64>,
+    /// The master's message, if its free disk space is below its reserve.
+    disk_failure: Option<String>,
+}
+
 /// The reason why a master's certificate could not be checked.
 enum HandshakeFailure {
     /// The TCP connection failed, which the port check already reports.
@@ -80,15 +94,9 @@ enum HandshakeFailure {
     Untrusted(String),
 }
 
-/// Makes a TLS connection to a master's API and checks its certificate against the CA with
-/// fingerprint `ca`.
-///
-/// Returns the number of days until the certificate expires, and the number of seconds by which the
-/// master's clock is ahead of this machine's, if the master reported its time.
-async fn probe_certificate_and_clock(
-    address: &Address,
-    ca: Fingerprint,
-) -> Result<(i64, Option<i64>), HandshakeFailure> {
+/// Makes a TLS connection to a master's API, checks its certificate against the CA with fingerprint
+/// `ca`, and requests its readiness checks.
+async fn probe_api(address: &Address, ca: Fingerprint) -> Result<ApiProbe, HandshakeFailure> {
     let refused = |error: &dyn std::fmt::Display| HandshakeFailure::Untrusted(error.to_string());
     let config = tls::client(&Trust::Fingerprint(ca)).map_err(|error| refused(&error))?;
     let name = ServerName::try_from(address.host().to_owned()).map_err(|error| refused(&error))?;
@@ -110,33 +118,37 @@ async fn probe_certificate_and_clock(
     let expires = expires
         .ok_or_else(|| HandshakeFailure::Untrusted("cannot parse the certificate".into()))?;
 
-    Ok((
-        (expires - now) / 86_400,
-        fetch_server_time(&mut stream).await.map(|server_time| server_time - now),
-    ))
+    let response = fetch_readiness(&mut stream).await;
+    Ok(ApiProbe {
+        certificate_days: (expires - now) / 86_400,
+        clock_ahead_s: parse_date_header(&response).map(|server_time| server_time - now),
+        disk_failure: parse_disk_failure(&response),
+    })
 }
 
-/// Sends an HTTP request over `stream` and returns the time in the response's `Date` header, in
-/// Unix seconds. Returns `None` on any failure.
-async fn fetch_server_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+/// Requests a master's readiness checks over `stream`, and returns the HTTP response with its head.
+/// If the connection fails, returns the part that has arrived.
+async fn fetch_readiness<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     stream: &mut S,
-) -> Option<i64> {
-    stream
-        .write_all(b"GET /livez HTTP/1.1\r\nhost: saltern\r\nconnection: close\r\n\r\n")
-        .await
-        .ok()?;
-
-    let mut head = Vec::new();
-    let mut buffer = [0; 1_024];
-    while head.len() < HEAD_BYTES_MAX && !head.windows(4).any(|window| window == b"\r\n\r\n") {
-        let read = stream.read(&mut buffer).await.ok()?;
-        if read == 0 {
-            break;
-        }
-        head.extend_from_slice(&buffer[..read]);
+) -> String {
+    let request = b"GET /readyz?verbose HTTP/1.1\r\nhost: saltern\r\nconnection: close\r\n\r\n";
+    if stream.write_all(request).await.is_err() {
+        return String::new();
     }
 
-    parse_date_header(&String::from_utf8_lossy(&head))
+    let mut response = Vec::new();
+    let mut buffer = [0; 1_024];
+    while response.len() < RESPONSE_BYTES_MAX {
+        let Ok(read @ 1..) = stream.read(&mut buffer).await else { break };
+        response.extend_from_slice(&buffer[..read]);
+    }
+
+    String::from_utf8_lossy(&response).into_owned()
+}
+
+/// Returns the message of the check `disk_space` in a response of `/readyz?verbose`, if it failed.
+fn parse_disk_failure(response: &str) -> Option<String> {
+    response.lines().find_map(|line| line.strip_prefix("[-] disk_space failed: ")).map(Into::into)
 }
 
 /// Parses the `Date` header of an HTTP response head into Unix seconds.
