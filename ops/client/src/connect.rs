@@ -3,8 +3,8 @@
 //! Connections are not reused, because masters limit their number and an operator's program sends
 //! few requests. A connection's task ends when its [`Reply`] is dropped.
 
-use crate::AttemptError;
 use crate::server::{Server, Token};
+use crate::{AttemptError, ConnectionFailure};
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use rustls::CertificateError;
 use rustls::pki_types::ServerName;
 use saltern_wire::RequestId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL};
@@ -171,11 +172,7 @@ async fn connect_with_timeout<S>(
 ) -> Result<S, AttemptError> {
     match tokio::time::timeout(CONNECT_TIMEOUT, open).await {
         Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(AttemptError::Unreachable {
-            cause: error.to_string(),
-            sent: false,
-            forbidden: error.kind() == io::ErrorKind::PermissionDenied,
-        }),
+        Ok(Err(error)) => Err(from_connect_error(&error)),
         Err(_) => Err(unreachable(
             format!("timed out after {} while connecting", human(CONNECT_TIMEOUT)),
             false,
@@ -289,9 +286,31 @@ fn build_http_request(
     })
 }
 
+/// Converts an error from opening a connection, which includes the TLS handshake.
+fn from_connect_error(error: &io::Error) -> AttemptError {
+    // A CA that has the expected name but another key causes `BadSignature`.
+    let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    if let Some(rustls::Error::InvalidCertificate(
+        CertificateError::UnknownIssuer | CertificateError::BadSignature,
+    )) = tls_error
+    {
+        let cause = "the master's CA does not match the expected CA".into();
+        return AttemptError::Unreachable { cause, sent: false, kind: ConnectionFailure::WrongCa };
+    }
+
+    let kind = if error.kind() == io::ErrorKind::NotFound {
+        ConnectionFailure::MissingSocket
+    } else if error.kind() == io::ErrorKind::PermissionDenied {
+        ConnectionFailure::Forbidden
+    } else {
+        ConnectionFailure::Other
+    };
+    AttemptError::Unreachable { cause: error.to_string(), sent: false, kind }
+}
+
 /// Builds a connection error. `sent` is whether the request may have reached the server.
 fn unreachable(cause: String, sent: bool) -> AttemptError {
-    AttemptError::Unreachable { cause, sent, forbidden: false }
+    AttemptError::Unreachable { cause, sent, kind: ConnectionFailure::Other }
 }
 
 /// Converts a hyper error to a connection error, including its source, which holds the details.

@@ -74,10 +74,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No server responded.
-    #[error("{}", no_response_message(.tried, *.connected))]
+    #[error("{}", no_response_message(.tried, *.connected, *.kind))]
     Unreachable {
         /// Whether a master may have received the request without responding.
         connected: bool,
+        /// The kind of failure, which selects the advice in the message.
+        kind: ConnectionFailure,
         /// The address of each server that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
@@ -115,6 +117,19 @@ fn format_server_errors(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("\n  {server}: {cause}")).collect()
 }
 
+/// The kind of a failed connection. Each kind needs different advice for the operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionFailure {
+    /// The Unix socket does not exist.
+    MissingSocket,
+    /// The operating system denied this user access to the socket.
+    Forbidden,
+    /// The server's certificate is not signed by the CA that the client trusts.
+    WrongCa,
+    /// Any other failure, such as a refused connection or a timeout.
+    Other,
+}
+
 /// The failure of one attempt to send a request to one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttemptError {
@@ -124,8 +139,8 @@ pub enum AttemptError {
         cause: String,
         /// Whether the request may have reached the server.
         sent: bool,
-        /// Whether the operating system denied this user access to the socket.
-        forbidden: bool,
+        /// The kind of failure.
+        kind: ConnectionFailure,
     },
     /// The server responded with an API error.
     Refused(ApiError),
@@ -549,7 +564,11 @@ impl Client {
                     let cause = "timed out waiting for a response".to_owned();
                     tried.push((
                         "others".into(),
-                        AttemptError::Unreachable { cause, sent: true, forbidden: false },
+                        AttemptError::Unreachable {
+                            cause,
+                            sent: true,
+                            kind: ConnectionFailure::Other,
+                        },
                     ));
                     return RoundResult::Failed(tried);
                 }
@@ -621,22 +640,43 @@ fn summarize_errors(
         return ClientError::Malformed { server: server.clone(), cause: cause.clone() };
     }
 
+    let failed_with = |wanted: ConnectionFailure| {
+        let has_kind = |error: &AttemptError| match error {
+            AttemptError::Unreachable { kind, .. } => *kind == wanted,
+            AttemptError::Refused(_) | AttemptError::Malformed(_) => false,
+        };
+        tried.iter().filter(|(_, error)| has_kind(error)).count()
+    };
+    let all_failed_with = |wanted| !tried.is_empty() && failed_with(wanted) == tried.len();
+
     // Report missing permissions if they were the cause at every server.
-    let forbidden =
-        |error: &AttemptError| matches!(error, AttemptError::Unreachable { forbidden: true, .. });
-    if !tried.is_empty() && tried.iter().all(|(_, error)| forbidden(error)) {
+    if all_failed_with(ConnectionFailure::Forbidden) {
         return ClientError::Forbidden { tried: causes };
     }
 
+    // One server with the wrong CA is enough, because the client trusts the same CA for all.
+    let kind = if failed_with(ConnectionFailure::WrongCa) > 0 {
+        ConnectionFailure::WrongCa
+    } else if all_failed_with(ConnectionFailure::MissingSocket) {
+        ConnectionFailure::MissingSocket
+    } else {
+        ConnectionFailure::Other
+    };
+
     ClientError::Unreachable {
         connected: tried.iter().any(|(_, error)| error.may_have_written()),
+        kind,
         tried: causes,
     }
 }
 
 /// Builds the message for a request to which no master responded. `connected` is whether a master
-/// may have received the request.
-fn no_response_message(tried: &[(String, String)], connected: bool) -> String {
+/// may have received the request. Otherwise `kind` selects the advice.
+fn no_response_message(
+    tried: &[(String, String)],
+    connected: bool,
+    kind: ConnectionFailure,
+) -> String {
     let tried = format_server_errors(tried);
     if connected {
         return format!(
@@ -646,11 +686,21 @@ fn no_response_message(tried: &[(String, String)], connected: bool) -> String {
         );
     }
 
-    format!(
-        "no master is reachable:{tried}\n\
-         Start saltern-master on this machine, or specify masters with --server or \
-         SALTERN_SERVER."
-    )
+    let advice = match kind {
+        ConnectionFailure::MissingSocket => {
+            "Start saltern-master on this machine, or specify masters with --server or \
+             SALTERN_SERVER."
+        }
+        ConnectionFailure::WrongCa => {
+            "Check --ca-fingerprint or --ca-file. To find the right fingerprint, run `saltern \
+             cluster status` on a master. The right file is ca.pem in a master's data directory."
+        }
+        ConnectionFailure::Forbidden | ConnectionFailure::Other => {
+            "Check that these masters are running and reachable, or specify other masters with \
+             --server or SALTERN_SERVER."
+        }
+    };
+    format!("no master is reachable:{tried}\n{advice}")
 }
 
 /// Reads the complete body of `reply` and decodes it as JSON. Fails if the HTTP status is an error,
@@ -687,7 +737,11 @@ mod tests {
     use super::*;
 
     fn unreachable(sent: bool) -> AttemptError {
-        AttemptError::Unreachable { cause: "connection refused".into(), sent, forbidden: false }
+        AttemptError::Unreachable {
+            cause: "connection refused".into(),
+            sent,
+            kind: ConnectionFailure::Other,
+        }
     }
 
     fn refused(code: ApiErrorCode) -> AttemptError {
@@ -730,7 +784,7 @@ mod tests {
         let locked = AttemptError::Unreachable {
             cause: "Permission denied".into(),
             sent: false,
-            forbidden: true,
+            kind: ConnectionFailure::Forbidden,
         };
         assert!(matches!(summarize(vec![locked], false), ClientError::Forbidden { .. }));
     }
@@ -758,5 +812,18 @@ mod tests {
         }
 
         assert!(unreachable(true).may_have_written() && !unreachable(false).may_have_written());
+    }
+
+    #[test]
+    fn only_a_missing_socket_suggests_starting_a_local_master() {
+        let message = |kind| {
+            let error = AttemptError::Unreachable { cause: "failed".into(), sent: false, kind };
+            summarize(vec![error], false).to_string()
+        };
+
+        assert!(message(ConnectionFailure::MissingSocket).contains("Start saltern-master"));
+        for kind in [ConnectionFailure::WrongCa, ConnectionFailure::Other] {
+            assert!(!message(kind).contains("Start saltern-master"), "{kind:?}");
+        }
     }
 }

@@ -98,7 +98,7 @@ async fn until_silent(server: &Server) -> AttemptError {
     AttemptError::Unreachable {
         cause: "the master stopped responding during the upload".into(),
         sent: true,
-        forbidden: false,
+        kind: crate::ConnectionFailure::Other,
     }
 }
 

@@ -63,7 +63,8 @@ impl MasterClients {
         }
 
         let Some(status) = best_status else {
-            return Err(ClientError::Unreachable { connected: false, tried });
+            let kind = saltern_client::ConnectionFailure::Other;
+            return Err(ClientError::Unreachable { connected: false, kind, tried });
         };
 
         // Contact the cluster's members that were not reached through any of `servers`.

@@ -118,7 +118,14 @@ fn each_error_maps_to_its_exit_code() {
         |code| CliError::Client(ClientError::Refused { failure: ApiError::new(code, "no") });
     for (error, code) in [
         (CliError::Usage("x".into()), 64),
-        (CliError::Client(ClientError::Unreachable { connected: false, tried: vec![] }), 69),
+        (
+            CliError::Client(ClientError::Unreachable {
+                connected: false,
+                kind: saltern_client::ConnectionFailure::Other,
+                tried: vec![],
+            }),
+            69,
+        ),
         (CliError::Client(ClientError::Forbidden { tried: vec![] }), 77),
         (refused(ApiErrorCode::NoQuorum), 75),
         (refused(ApiErrorCode::Unknown), 75),

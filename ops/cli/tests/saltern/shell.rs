@@ -89,7 +89,7 @@ async fn unreachable_masters_are_listed_with_a_hint() {
         .assert_stderr_contains("no master is reachable")
         .assert_stderr_contains("unix:///nonexistent/a: ")
         .assert_stderr_contains("unix:///nonexistent/b: ");
-    output.assert_stderr_contains("SALTERN_SERVER");
+    output.assert_stderr_contains("Start saltern-master").assert_stderr_contains("SALTERN_SERVER");
 
     saltern_with_env(&[("SALTERN_SERVER", "/nonexistent/a,/nonexistent/b")], &["key", "list"])
         .await

@@ -113,7 +113,16 @@ async fn server_with_another_ca_receives_no_request() {
     saltern_with_env(&[("SALTERN_TOKEN", "secret")], &[&master.server_option, &pin, "key", "list"])
         .await
         .assert_code_and_stdout(69, "")
-        .assert_stderr_contains("UnknownIssuer");
+        .assert_stderr_contains("the master's CA does not match")
+        .assert_stderr_contains("run `saltern cluster status` on a master");
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("ca.pem");
+    std::fs::write(&file, ca.0.pem()).expect("written");
+    saltern(&[&master.server_option, &format!("--ca-file={}", file.display()), "key", "list"])
+        .await
+        .assert_code_and_stdout(69, "")
+        .assert_stderr_contains("the master's CA does not match");
     assert!(master.service.requests.lock().is_empty());
 }
 
