@@ -194,11 +194,16 @@ impl Authenticator {
             Some(Caller::Local { uid }) if uid == 0 || uid == self.own_uid => {
                 Ok(Operator::local_admin(user_name(uid)))
             }
-            Some(Caller::Local { uid }) => Err(denied(format!(
-                "uid {uid} is not allowed to use the master's Unix socket without a token; run \
-                 the command as root or as uid {}, or pass an API token with --token-file",
-                self.own_uid
-            ))),
+            Some(Caller::Local { uid }) => {
+                let allowed = match self.own_uid {
+                    0 => "root".to_owned(),
+                    own_uid => format!("root or as uid {own_uid}"),
+                };
+                Err(denied(format!(
+                    "uid {uid} is not allowed to use the master's Unix socket without a token; \
+                     run the command as {allowed}, or pass an API token with --token-file"
+                )))
+            }
             Some(Caller::Remote { .. }) | None => Err(denied(
                 "no API token in the request; send a token from `saltern token create` or from \
                  this master's api_token_file, with --token-file or as `Authorization: Bearer \

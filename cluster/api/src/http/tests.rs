@@ -92,6 +92,11 @@ async fn callers_are_authenticated_by_peer_credentials_or_by_token() {
         "{failure}"
     );
 
+    // If the master runs as root, the explanation names root only once.
+    let HttpError(failure) =
+        Authenticator::new(None, 0).admit(local(12_345), &no_headers).await.expect_err("not root");
+    assert!(failure.message.contains("run the command as root, or pass"), "{failure}");
+
     let without_token = Authenticator::new(None, OWN_UID);
     assert!(
         without_token.admit(remote, &bearer("Bearer ")).await.is_err(),
