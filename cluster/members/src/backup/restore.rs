@@ -247,7 +247,7 @@ impl fmt::Display for Restored {
         writeln!(f, "If another master watched file_roots or pillar_roots, set them on this one.")?;
         writeln!(f)?;
         writeln!(f, "Start this master with the same configuration:")?;
-        writeln!(f, "    saltern-master run")?;
+        writeln!(f, "{}", bootstrap::START_COMMANDS)?;
         writeln!(f, "Then join the other masters, each with an empty data directory:")?;
         writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
         write!(f, "    saltern-master join             # on the new master; prompts for the token")

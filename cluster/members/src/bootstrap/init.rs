@@ -52,7 +52,7 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "API token       {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start this master with the same configuration:")?;
-        writeln!(f, "    saltern-master run")?;
+        writeln!(f, "{}", super::START_COMMANDS)?;
         writeln!(f, "Then join the other masters:")?;
         writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
         writeln!(

@@ -109,7 +109,7 @@ impl fmt::Display for Joined {
             "Start this master with the same configuration. It catches up with the \
                      cluster before it can vote:"
         )?;
-        write!(f, "    saltern-master run")
+        write!(f, "{}", super::START_COMMANDS)
     }
 }
 

@@ -41,6 +41,12 @@ use zeroize::Zeroizing;
 /// The file that stores the bootstrap proposal from `init` until it has been committed.
 pub const BOOTSTRAP_FILE: &str = "founding.bin";
 
+/// The two ways to start a master, as printed by each command that prepares a data directory.
+pub(crate) const START_COMMANDS: &str = concat!(
+    "    systemctl enable --now saltern-master   # if you installed the package\n",
+    "    saltern-master run                      # otherwise",
+);
+
 /// The suffix of the temporary files that a [`Disk`] may leave when a crash interrupts a write.
 const TEMPORARY_SUFFIX: &str = "~";
 

@@ -79,7 +79,7 @@ impl fmt::Display for Recovered {
             "Minions reconnect automatically. Start this master with the same \
                      configuration:"
         )?;
-        writeln!(f, "    saltern-master run")?;
+        writeln!(f, "{}", crate::bootstrap::START_COMMANDS)?;
         writeln!(
             f,
             "Then join the other masters, each with an empty data directory, because their old \

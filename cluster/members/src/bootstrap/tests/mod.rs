@@ -65,6 +65,7 @@ fn init_creates_a_data_directory_that_a_master_can_start_from() {
     assert_eq!((credentials.cluster, credentials.master), (bootstrapped.cluster, MasterId(1)));
     assert_eq!(credentials.ca_fingerprint(), bootstrapped.ca_fingerprint);
     assert!(bootstrapped.to_string().contains(&bootstrapped.ca_fingerprint.to_string()));
+    assert!(bootstrapped.to_string().contains("systemctl enable --now saltern-master"));
 
     // Only the owner can read the files and the directory.
     for name in file_names(&dir) {
