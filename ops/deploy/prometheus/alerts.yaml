@@ -196,7 +196,7 @@ groups:
             Changes since the last successful backup are not backed up by this master. Run `saltern
             cluster status` on this master to see the error, and check the free space and
             permissions of the backup directory.
-          runbook: ops/docs/runbook/restore.md
+          runbook: ops/docs/how-to/backup.md
 
       - alert: SalternBackupOld
         expr: min by (job) (saltern_backup_age_seconds) > 2 * 24 * 3600
@@ -209,7 +209,7 @@ groups:
             No master has completed a scheduled backup for more than two days. Run `saltern cluster
             status` on each master that makes backups to see the error. To make a backup now, use
             `saltern snapshot save`.
-          runbook: ops/docs/runbook/restore.md
+          runbook: ops/docs/how-to/backup.md
 
       - alert: SalternApiErrors
         expr: job:saltern_api_failures:ratio_rate5m > 0.05

@@ -265,7 +265,7 @@ tests:
                 Changes since the last successful backup are not backed up by this master. Run
                 `saltern cluster status` on this master to see the error, and check the free space
                 and permissions of the backup directory.
-              runbook: ops/docs/runbook/restore.md
+              runbook: ops/docs/how-to/backup.md
       - eval_time: 10m
         alertname: SalternBackupOld
       - eval_time: 35m
@@ -278,7 +278,7 @@ tests:
                 No master has completed a scheduled backup for more than two days. Run `saltern
                 cluster status` on each master that makes backups to see the error. To make a backup
                 now, use `saltern snapshot save`.
-              runbook: ops/docs/runbook/restore.md
+              runbook: ops/docs/how-to/backup.md
       - eval_time: 20m
         alertname: SalternFrequentElections
         exp_alerts:
