@@ -106,7 +106,7 @@ fn overwrite(location: &ResolvedPath<'_>, content: &[u8]) -> std::io::Result<()>
 fn exists(host: &Host, args: &Args) -> CheckResult {
     let user = HtpasswdUser::read(host, args)?;
     let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
-    check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
+    check_options(std::slice::from_ref(&switches), "imBdspC0123456789", &[])?;
 
     // A missing password is only an error once it is needed.
     let password = args

@@ -119,6 +119,12 @@ fn wrong_arguments_are_refused_with_the_usage() {
             json!({"htpasswd_file": "/a"}),
             "missing required argument password",
         ),
+        // A bcrypt cost of 9 is a valid option, so only the password is missing.
+        (
+            "webutil.user_exists",
+            json!({"htpasswd_file": "/a", "options": "BC9"}),
+            "missing required argument password",
+        ),
         (
             "webutil.user_exists",
             json!({"htpasswd_file": "/a", "password": "a", "options": "c"}),
