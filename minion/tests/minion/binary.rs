@@ -142,6 +142,10 @@ fn functions_return_values_in_salts_format() {
         call(&["grains.item", "kernel", "nothing"]).0,
         json!({"kernel": "Linux", "nothing": ""})
     );
+    assert_eq!(
+        call(&["grains.item", "ipv4/0", "nothing", "default=unset", "delimiter=/"]).0,
+        json!({"ipv4/0": call(&["grains.get", "ipv4:0"]).0, "nothing": "unset"})
+    );
 
     // A missing argument produces a usage message.
     let (text, code) = call(&["cmd.run"]);

@@ -9,7 +9,7 @@ pub use facts::{
     merge_layers,
 };
 
-use super::{Args, Context, Function, FunctionResult};
+use super::{Args, ArgumentError, Context, Function, FunctionResult};
 use saltern_wire::{Map, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -37,23 +37,28 @@ fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> 
     Some(current)
 }
 
-/// Implements `grains.get`. A missing grain gives `default`, or an empty string.
-fn get(context: &Context, args: &Args) -> FunctionResult {
-    let key = args.required_text("key")?;
+/// Returns the grain `key`, using the arguments `delimiter` and `default`. A missing grain gives
+/// `default`, or an empty string.
+fn value_or_default(context: &Context, args: &Args, key: &str) -> Result<Value, ArgumentError> {
     let delimiter =
         args.text("delimiter")?.filter(|text| !text.is_empty()).unwrap_or_else(|| ":".into());
-    let default = || args.get("default").cloned().unwrap_or_else(|| Value::String(String::new()));
-    Ok(lookup(&context.grains, &key, &delimiter).cloned().unwrap_or_else(default).into())
+    let value = lookup(&context.grains, key, &delimiter).or_else(|| args.get("default"));
+    Ok(value.cloned().unwrap_or_else(|| Value::String(String::new())))
 }
 
-/// Implements `grains.item`, which returns a map of the requested grains. A missing grain gives an
-/// empty string.
+/// Implements `grains.get`, which returns one grain.
+fn get(context: &Context, args: &Args) -> FunctionResult {
+    let key = args.required_text("key")?;
+    Ok(value_or_default(context, args, &key)?.into())
+}
+
+/// Implements `grains.item`, which returns a map of the requested grains.
 fn item(context: &Context, args: &Args) -> FunctionResult {
-    let value_of = |key: &String| {
-        lookup(&context.grains, key, ":").cloned().unwrap_or_else(|| Value::String(String::new()))
-    };
-    let all: Map =
-        args.rest_texts()?.into_iter().map(|key| (key.clone(), value_of(&key))).collect();
+    let mut all = Map::new();
+    for key in args.rest_texts()? {
+        let value = value_or_default(context, args, &key)?;
+        all.insert(key, value);
+    }
     Ok(Value::Object(all).into())
 }
 
