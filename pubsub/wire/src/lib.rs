@@ -58,6 +58,7 @@ pub mod environment;
 pub mod event;
 pub mod event_types;
 pub mod exit_code;
+pub mod failure;
 pub mod fanout;
 pub mod feature_level;
 pub mod fetch;

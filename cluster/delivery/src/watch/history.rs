@@ -12,6 +12,7 @@ use crate::presence::MinionPresence;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::api::{HistoryStep, HistoryStepKind, JobHistory, Presence as Presentness};
 use saltern_wire::batch::OFFER_CUTOFF_MS;
+use saltern_wire::failure;
 use saltern_wire::job::{Progress, ReturnRecord};
 use saltern_wire::key::{CLONED, remedy_for_clone};
 use saltern_wire::master::MasterList;
@@ -335,8 +336,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     }
 }
 
-/// Returns the steps for a minion that has returned: how the function ended, and when its result
-/// was committed.
+/// Returns the steps for a minion that has returned: how the function ended, when its result was
+/// committed, and why it failed if it did.
 fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
     let minion = &facts.minion;
     let Some((record, via)) = &facts.recorded_return else {
@@ -361,14 +362,20 @@ fn return_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
         format!("{minion} accepted the job, which finished after {took} with return code {code}")
     };
 
-    vec![
+    let mut steps = vec![
         step(None, HistoryStepKind::Accepted, ran),
         step(
             Some(record.recorded),
             HistoryStepKind::Committed,
             format!("the return arrived through {via}, and a majority of the masters stored it"),
         ),
-    ]
+    ];
+
+    if facts.progress.0 == Progress::Failed {
+        let reasons = failure::reasons(&record.outcome.value);
+        steps.extend(reasons.into_iter().map(|text| step(None, HistoryStepKind::Reason, text)));
+    }
+    steps
 }
 
 /// Returns advice for the operator that fits the minion's progress and presence, or `None` if no
@@ -639,5 +646,28 @@ mod tests {
 
     fn any_step_contains(facts: &HistoryFacts, part: &str) -> bool {
         step_texts(facts).iter().any(|(_, text)| text.contains(part))
+    }
+
+    #[test]
+    fn the_history_of_a_failed_job_ends_with_the_reason() {
+        let mut facts = waiting();
+        let record = ReturnRecord {
+            jid: facts.jid,
+            minion: facts.minion.clone(),
+            ordinal: Ordinal(1),
+            outcome: Outcome {
+                kind: OutcomeKind::Finished,
+                success: false,
+                retcode: 3,
+                value: Value::from("disk full"),
+                duration_ms: 5,
+            },
+            via: MasterId(1),
+            recorded: at(2),
+        };
+        facts.progress = (Progress::Failed, at(2));
+        facts.recorded_return = Some((record, "m1".into()));
+
+        assert_eq!(step_texts(&facts).pop(), Some(("reason", "disk full".to_owned())));
     }
 }

@@ -302,7 +302,7 @@ async fn large_results_are_paged_and_a_client_that_loses_its_master_prints_the_j
     let shell = Shell::of(&test_cluster)?;
     let jid = shell.start_job("'*' cmd.run 'seq 1 400000'")?;
     shell.retry(&format!(
-        "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
+        "saltern job why {jid} 2>&1 | grep 'Every targeted minion has returned'"
     ))?;
 
     // One page holds only one of the three large returns, but the CLI fetches them all.

@@ -7,11 +7,16 @@ use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
 use saltern_client::query;
-use saltern_wire::api::{JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion};
+use saltern_wire::api::{
+    JobPage, JobState, JobSummary, JobView, KillResult, MissingMinion, ReturnView,
+};
 use saltern_wire::cast;
+use saltern_wire::failure;
 use saltern_wire::job::Progress;
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::json;
 
 /// The subcommands of `saltern job`.
@@ -43,9 +48,11 @@ pub enum JobCommand {
         /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
-    /// Explain why minions have not returned a job
+    /// Explain why a job failed on some minions, or why they have not returned
     ///
-    /// If you name a minion, the command shows each step of the job on that minion.
+    /// The command lists each failed minion with its exit code and the reason, such as the states
+    /// that failed, and then each minion that has not returned. If you name a minion, the command
+    /// shows each step of the job on that minion.
     #[command(after_help = "Examples:\n  saltern job why 20261123000630290107\n  saltern job why \
                             20261123000630290107 web-b")]
     Why {
@@ -98,7 +105,7 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             session.screen.show(&JobDetailsPage(view))?;
             Ok(0)
         }
-        JobCommand::Why { jid, minion } => explain_missing(jid, minion, session).await,
+        JobCommand::Why { jid, minion } => explain(jid, minion, session).await,
         JobCommand::Kill { jid } => {
             let answer = session.client.post(&format!("/v1/jobs/{jid}/kill"), &json!({})).await?;
             let killed: KillResult = session.unwrap_response(answer)?;
@@ -120,9 +127,9 @@ fn print_job_list(page: JobPage, session: &mut Session) -> Result<u8, CliError> 
     Ok(0)
 }
 
-/// Prints why each missing minion has not returned job `jid`. If `minion` is given, prints that
-/// minion's history of the job instead.
-async fn explain_missing(
+/// Prints why job `jid` failed on each failed minion, and why each missing minion has not returned.
+/// If `minion` is given, prints that minion's history of the job instead.
+async fn explain(
     jid: JobId,
     minion: Option<MinionId>,
     session: &mut Session,
@@ -131,18 +138,26 @@ async fn explain_missing(
         return super::history::run(jid, &minion, session).await;
     }
 
-    let mut view = lookup::fetch_job_outline(jid, session).await?;
-    view.missing.append(&mut view.unmatched);
-    if view.missing.is_empty() {
-        session.screen.note("Every targeted minion has returned.")?;
-    } else if let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete()) {
+    let view = lookup::fetch_job(jid, session).await?;
+    let failed = view.returns.into_iter().filter(|(_, view)| !view.success);
+    let mut problems: Vec<_> =
+        failed.map(|(minion, view)| Problem::failed(minion, &view)).collect();
+    let missing = view.missing.into_iter().chain(view.unmatched);
+    problems.extend(missing.map(|status| Problem { status, retcode: None }));
+
+    let has_missing = problems.iter().any(|problem| problem.retcode.is_none());
+    if problems.is_empty() {
+        session.screen.note("Every targeted minion has returned successfully.")?;
+    } else if has_missing
+        && let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete())
+    {
         session.screen.note(&format!(
             "Connection status is based on {coverage} only, so it may be \
                                  incomplete."
         ))?;
     }
 
-    session.screen.show(&MissingMinionsPage(view.missing))?;
+    session.screen.show(&ProblemsPage(problems))?;
     Ok(0)
 }
 
@@ -262,7 +277,7 @@ impl Printable for JobDetailsPage {
         entries.insert("Minions".into(), document(&self.0.minions));
 
         // Collect the returns, and the reasons why the other minions have not returned.
-        let result = |view: &saltern_wire::api::ReturnView| {
+        let result = |view: &ReturnView| {
             json!({
                 "return": view.value,
                 "retcode": view.retcode,
@@ -331,10 +346,28 @@ impl Printable for JobDetailsPage {
     }
 }
 
-/// The minions that have not returned a job, with the reasons, for printing.
-struct MissingMinionsPage(Vec<MissingMinion>);
+/// A minion on which a job failed, or that has not returned.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Problem {
+    #[serde(flatten)]
+    status: MissingMinion,
+    /// The exit code of the failed function. Absent if the minion has not returned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retcode: Option<i32>,
+}
 
-impl Printable for MissingMinionsPage {
+impl Problem {
+    /// Describes the failed return `view`. The reason has one line for each cause.
+    fn failed(minion: MinionId, view: &ReturnView) -> Self {
+        let reason = failure::reasons(&view.value).join("\n");
+        Self { status: MissingMinion::new(minion, view.state, reason), retcode: Some(view.retcode) }
+    }
+}
+
+/// The output of `job why`: the failed and the missing minions, with the reasons.
+struct ProblemsPage(Vec<Problem>);
+
+impl Printable for ProblemsPage {
     fn document(&self) -> Value {
         document(&self.0)
     }
@@ -344,20 +377,25 @@ impl Printable for MissingMinionsPage {
     }
 
     fn nested(&self) -> String {
-        let line = |missing: &MissingMinion| {
-            let text = format!("{}: {}", progress_word(missing.state), missing.reason);
-            nested::entry(missing.minion.as_str(), &text.into(), nested::SALT)
+        let entry = |Problem { status, retcode }: &Problem| {
+            let state = progress_word(status.state);
+            let text = match retcode {
+                Some(retcode) => format!("{state} with exit code {retcode}\n{}", status.reason),
+                None => format!("{state}: {}", status.reason),
+            };
+            nested::entry(status.minion.as_str(), &text.into(), nested::SALT)
         };
-        self.0.iter().map(line).collect()
+        self.0.iter().map(entry).collect()
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["MINION", "STATE", "REASON"]);
-        for missing in &self.0 {
+        let mut table = Table::new(&["MINION", "STATE", "RETCODE", "REASON"]);
+        for Problem { status, retcode } in &self.0 {
             table.row([
-                missing.minion.to_string(),
-                progress_word(missing.state).into(),
-                missing.reason.clone(),
+                status.minion.to_string(),
+                progress_word(status.state).into(),
+                retcode.map(|retcode| retcode.to_string()).unwrap_or_default(),
+                status.reason.replace('\n', "; "),
             ]);
         }
         table
@@ -476,7 +514,7 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
         let minion = |name: &str| MinionId::new(name).expect("an id");
         let missing = MissingMinion::new(minion("web-b"), Progress::Waiting, "disconnected");
 
-        let view = saltern_wire::api::ReturnView {
+        let view = ReturnView {
             value: json!(true),
             retcode: 0,
             success: true,
@@ -506,7 +544,10 @@ JID                   FUNCTION           TARGET       STATE  RETURNED  USER
         }
 
         assert_eq!(
-            style::strip_colors(&text(&MissingMinionsPage(vec![missing]), Format::Nested)),
+            style::strip_colors(&text(
+                &ProblemsPage(vec![Problem { status: missing, retcode: None }]),
+                Format::Nested
+            )),
             "web-b:\n    waiting: disconnected\n"
         );
     }

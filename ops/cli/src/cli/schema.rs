@@ -4,7 +4,7 @@
 //! `NOUN-VERB.json` describes the JSON document of a command. `NOUN-VERB.line.json` describes one
 //! line of its ndjson output, and exists only if a line differs from the document.
 
-use super::{audit, cluster, debug, doctor, drill, minion, snapshot, tally};
+use super::{audit, cluster, debug, doctor, drill, job, minion, snapshot, tally};
 use saltern_drill::report::Report;
 use saltern_drill::scenario::Scenario;
 use saltern_wire::Map;
@@ -14,7 +14,7 @@ use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult
 use saltern_wire::api::member::SecretsView;
 use saltern_wire::api::{
     Forecast, HistoryStep, JobHistory, JobPage, JobSummary, JobView, JoinTokenView, KeyView,
-    MinionList, MinionView, MissingMinion, WhoAmI,
+    MinionList, MinionView, WhoAmI,
 };
 use saltern_wire::audit::AuditEntry;
 use saltern_wire::enrolment::Enrolment;
@@ -57,7 +57,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("job-active", with_lines::<JobPage, JobSummary>()),
         ("job-list", with_lines::<JobPage, JobSummary>()),
         ("job-show", single::<JobView>()),
-        ("job-why", list::<MissingMinion>()),
+        ("job-why", list::<job::Problem>()),
         ("job-why-minion", with_lines::<JobHistory, HistoryStep>()),
         ("key-list", list::<KeyView>()),
         ("key-show", list::<KeyView>()),

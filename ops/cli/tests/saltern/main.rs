@@ -8,6 +8,7 @@
 mod dashboards;
 mod errors;
 mod failover;
+mod failures;
 mod fake_master;
 mod golden;
 mod highstate;

@@ -56,6 +56,8 @@ pub enum HistoryStepKind {
     Ended,
     /// The minion sent a return that differs from the stored one. Both are retained.
     Conflict,
+    /// A reason why the function failed, such as a failed state or a line of its output.
+    Reason,
 }
 
 impl HistoryStepKind {
@@ -70,6 +72,7 @@ impl HistoryStepKind {
             Self::Committed => "committed",
             Self::Ended => "ended",
             Self::Conflict => "conflict",
+            Self::Reason => "reason",
         }
     }
 }

@@ -1,0 +1,140 @@
+//! Summarises the return of a failed function in a few lines, for `saltern job why`.
+//!
+//! A return comes from a minion, so it can have any shape and size. The summary is bounded, but it
+//! is not safe for a terminal: the caller must still replace control characters.
+
+use crate::Value;
+use crate::text::plural;
+
+/// The maximum number of reasons that are shown for one minion, so that they fit on a screen.
+const REASONS_MAX: usize = 20;
+
+/// The maximum length of one reason, in characters. It leaves space for a typical state's comment.
+const REASON_CHARS_MAX: usize = 1000;
+
+/// Returns the reasons for a failure that the return `value` contains. There is at least one, and
+/// each is a single line.
+///
+/// The reasons are the failed states of a state run, the items of a list of errors, or the last
+/// lines of a command's output or of an error message.
+pub fn reasons(value: &Value) -> Vec<String> {
+    let states = failed_states(value);
+    let reasons = if !states.is_empty() {
+        first_items(states)
+    } else if let Some(errors) = value.as_array() {
+        first_items(errors.iter().map(to_text).collect())
+    } else {
+        // Functions such as `cmd.run_all` return the two streams separately.
+        let stream = ["stderr", "stdout"]
+            .iter()
+            .filter_map(|name| value[name].as_str())
+            .find(|text| !text.trim().is_empty());
+        last_lines(&stream.map_or_else(|| to_text(value), str::to_owned))
+    };
+
+    if reasons.is_empty() {
+        return vec!["the function returned no output".to_owned()];
+    }
+    reasons.iter().map(|reason| one_line(reason)).collect()
+}
+
+/// Describes the failed states in `value`, in the order in which they ran. The result is empty if
+/// `value` is not the return of a state run.
+fn failed_states(value: &Value) -> Vec<String> {
+    let mut failed: Vec<_> = value
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, data)| data["result"] == false)
+        .collect();
+    failed.sort_by_key(|(_, data)| data["__run_num__"].as_u64());
+    failed.into_iter().filter_map(|(tag, data)| describe_state(tag, data)).collect()
+}
+
+/// Describes one state by its file and line, ID, function and comment. Returns `None` if `tag` does
+/// not have Salt's form `module_|-id_|-name_|-function`.
+fn describe_state(tag: &str, data: &Value) -> Option<String> {
+    let (module, rest) = tag.split_once("_|-")?;
+    let (id, rest) = rest.split_once("_|-")?;
+    let (_, function) = rest.rsplit_once("_|-")?;
+    let source =
+        data["__source__"].as_str().map(|source| format!("{source}: ")).unwrap_or_default();
+    Some(format!("{source}{id} ({module}.{function}): {}", to_text(&data["comment"])))
+}
+
+/// Keeps the first `items`, because later failures are often caused by earlier ones.
+fn first_items(mut items: Vec<String>) -> Vec<String> {
+    let omitted = items.len().saturating_sub(REASONS_MAX);
+    if omitted > 0 {
+        items.truncate(REASONS_MAX);
+        items.push(omission(omitted, "more failure"));
+    }
+    items
+}
+
+/// Returns the last lines of `text` that are not blank, because a command prints its error last.
+fn last_lines(text: &str) -> Vec<String> {
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let omitted = lines.clone().count().saturating_sub(REASONS_MAX);
+    let note = (omitted > 0).then(|| omission(omitted, "earlier line"));
+    note.into_iter().chain(lines.skip(omitted).map(str::to_owned)).collect()
+}
+
+fn omission(count: usize, noun: &str) -> String {
+    format!("({}; see `saltern job show`)", plural(count, noun))
+}
+
+/// Returns a string without quotes, and any other value as JSON.
+fn to_text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Joins the lines of `text`, and shortens the result if it is too long.
+fn one_line(text: &str) -> String {
+    let mut line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    if let Some((end, _)) = line.char_indices().nth(REASON_CHARS_MAX) {
+        line.truncate(end);
+        line.push('…');
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn every_kind_of_return_has_reasons() {
+        let run = json!({
+            "cmd_|-c_|-c_|-run": {"result": false, "comment": "one\n  two", "__run_num__": 2},
+            "cmd_|-b_|-b_|-run": {"result": true, "comment": "fine", "__run_num__": 1},
+            "pkg_|-a_|-vim_|-latest": {
+                "result": false, "comment": "no", "__run_num__": 0, "__source__": "a.sls:3",
+            },
+        });
+
+        for (value, expected) in [
+            (run, &["a.sls:3: a (pkg.latest): no", "c (cmd.run): one two"][..]),
+            (json!(["No matching sls"]), &["No matching sls"]),
+            (json!("one\n\ntwo\n"), &["one", "two"]),
+            (json!({"stdout": "out", "stderr": "err"}), &["err"]),
+            (json!({"stdout": "out", "stderr": ""}), &["out"]),
+            (json!(false), &["false"]),
+            (json!(""), &["the function returned no output"]),
+        ] {
+            assert_eq!(reasons(&value), expected, "{value}");
+        }
+    }
+
+    #[test]
+    fn reasons_are_bounded() {
+        let output = reasons(&json!("line\n".repeat(24) + &"é".repeat(5000)));
+        assert_eq!(output.len(), REASONS_MAX + 1);
+        assert_eq!(output[0], "(5 earlier lines; see `saltern job show`)");
+        assert_eq!(output[REASONS_MAX].chars().count(), REASON_CHARS_MAX + 1);
+
+        let errors = reasons(&json!(vec!["error"; 21]));
+        assert_eq!(errors[REASONS_MAX..], ["(1 more failure; see `saltern job show`)"]);
+    }
+}
