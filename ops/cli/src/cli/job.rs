@@ -3,6 +3,7 @@
 use super::lookup::{self, JobFilter};
 use super::target::to_salt_value as target_shown;
 use super::{CliError, Session, batch};
+use crate::output::highstate::Highstate;
 use crate::output::style::{self, KEY};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
@@ -270,30 +271,30 @@ impl Printable for JobDetailsPage {
     }
 
     /// Formats one job in Salt's nested style: its summary, its returns, and the minions that have
-    /// not returned.
+    /// not returned. State runs follow at the end, in the highstate format.
     fn nested(&self) -> String {
         let mut entries = summary_fields(&self.0.summary);
         entries.insert("Master".into(), self.0.master.as_str().into());
         entries.insert("Minions".into(), document(&self.0.minions));
 
         // Collect the returns, and the reasons why the other minions have not returned.
-        let result = |view: &ReturnView| {
-            json!({
-                "return": view.value,
+        let highstate = Highstate::default().with_sources();
+        let mut results = Map::new();
+        let mut state_runs = String::new();
+        for (minion, view) in &self.0.returns {
+            let mut result = json!({
                 "retcode": view.retcode,
                 "success": view.success,
                 "state": progress_word(view.state),
                 "master": view.master,
                 "duration_ms": view.duration_ms,
-            })
-        };
-
-        let results: Map = self
-            .0
-            .returns
-            .iter()
-            .map(|(minion, view)| (minion.to_string(), result(view)))
-            .collect();
+            });
+            match highstate.format_return(minion.as_str(), &view.value, !view.success) {
+                Some(text) => state_runs += &text,
+                None => result["return"] = view.value.clone(),
+            }
+            results.insert(minion.to_string(), result);
+        }
 
         let missing: Map = self
             .0
@@ -315,7 +316,7 @@ impl Printable for JobDetailsPage {
             }
         }
 
-        nested::entry(&self.0.summary.jid.to_string(), &entries.into(), nested::SALT)
+        nested::entry(&self.0.summary.jid.to_string(), &entries.into(), nested::SALT) + &state_runs
     }
 
     fn table(&self) -> Table {

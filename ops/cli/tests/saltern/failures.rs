@@ -55,3 +55,14 @@ async fn job_why_names_failed_minions_with_exit_code_and_reason() {
         json!([{"minion": "web-b", "state": "failed", "reason": "disk full", "retcode": 3}])
     );
 }
+
+#[tokio::test]
+async fn job_show_prints_state_runs_as_run_does() {
+    let run = with_failure(state_run(), 2, &["run", "*", "state.apply"]).await.out;
+    let states = run.strip_prefix("web-a:\n    True\n").expect("the first return");
+    assert!(states.contains("      Source: app.sls:4\n"), "{states}");
+
+    let shown = with_failure(state_run(), 2, &["job", "show", JID]).await.out;
+    assert!(shown.ends_with(states) && !shown.contains("__run_num__"), "{shown}");
+    assert!(shown.contains("return:\n                True\n"), "{shown}");
+}
