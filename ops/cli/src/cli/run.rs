@@ -104,6 +104,8 @@ pub struct RunArguments {
     /// Print the job id first
     #[arg(long)]
     show_jid: bool,
+    #[command(flatten)]
+    states: Highstate,
 }
 
 impl RunArguments {
@@ -291,7 +293,9 @@ fn show_return(
     }
 
     match session.screen.format() {
-        Format::Nested => session.screen.write_data(&nested_return(tally, minion))?,
+        Format::Nested => {
+            session.screen.write_data(&nested_return(tally, minion, arguments.states))?
+        }
         Format::Ndjson => {
             if let Some(line) = tally.line(minion) {
                 session.screen.write_data(&ndjson::line(&line))?;
@@ -304,14 +308,11 @@ fn show_return(
 
 /// Formats the return of `minion` in Salt's highstate layout if it is a state run, else in the
 /// nested layout. The result is empty if the minion has not returned.
-fn nested_return(tally: &Tally, minion: &MinionId) -> String {
+fn nested_return(tally: &Tally, minion: &MinionId, states: Highstate) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
-    let highstate = Highstate::default().with_sources().format_return(
-        minion.as_str(),
-        &view.value,
-        !view.success,
-    );
+    let highstate =
+        states.with_sources().format_return(minion.as_str(), &view.value, !view.success);
     highstate.unwrap_or_else(|| nested::entry(minion.as_str(), &view.value, layout))
 }
 
@@ -328,14 +329,15 @@ fn print_final_report(
     session: &mut Session,
 ) -> Result<(), CliError> {
     let missing = tally.missing();
+    let output = JobOutput { tally, states: arguments.states };
 
     // Without `--static`, the streaming formats have already printed the returns, so only the
     // missing minions remain.
     match session.screen.format() {
-        Format::Json | Format::Yaml | Format::Table => session.screen.show(&JobOutput(tally))?,
+        Format::Json | Format::Yaml | Format::Table => session.screen.show(&output)?,
         Format::Nested => {
             if arguments.at_end {
-                session.screen.show(&JobOutput(tally))?;
+                session.screen.show(&output)?;
             } else {
                 session
                     .screen
@@ -344,7 +346,7 @@ fn print_final_report(
         }
         Format::Ndjson => {
             if arguments.at_end {
-                session.screen.show(&JobOutput(tally))?;
+                session.screen.show(&output)?;
             } else {
                 session.screen.write_data(
                     &missing
@@ -415,26 +417,33 @@ fn missing_line(missing: &MissingMinion) -> Value {
 }
 
 /// The complete output of a job: all returns and all missing minions.
-struct JobOutput<'a>(&'a Tally);
+struct JobOutput<'a> {
+    tally: &'a Tally,
+    states: Highstate,
+}
 
 impl Printable for JobOutput<'_> {
     fn document(&self) -> Value {
-        self.0.document()
+        self.tally.document()
     }
 
     fn lines(&self) -> Vec<Value> {
-        let returned = self.0.returns().keys().filter_map(|minion| self.0.line(minion));
-        returned.chain(self.0.missing().iter().map(missing_line)).collect()
+        let returned = self.tally.returns().keys().filter_map(|minion| self.tally.line(minion));
+        returned.chain(self.tally.missing().iter().map(missing_line)).collect()
     }
 
     fn nested(&self) -> String {
-        let returned = self.0.returns().keys().map(|minion| nested_return(self.0, minion));
-        returned.chain(self.0.missing().iter().map(nested_missing)).collect()
+        let returned = self
+            .tally
+            .returns()
+            .keys()
+            .map(|minion| nested_return(self.tally, minion, self.states));
+        returned.chain(self.tally.missing().iter().map(nested_missing)).collect()
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "RESULT", "RETCODE", "RETURN"]);
-        for (minion, view) in self.0.returns() {
+        for (minion, view) in self.tally.returns() {
             let shown = match &view.value {
                 Value::String(text) => text.clone(),
                 Value::Null
@@ -448,7 +457,7 @@ impl Printable for JobOutput<'_> {
             table.row([minion.to_string(), result.into(), view.retcode.to_string(), shown]);
         }
 
-        for missing in self.0.missing() {
+        for missing in self.tally.missing() {
             table.row([
                 missing.minion.to_string(),
                 "missing".into(),

@@ -66,3 +66,16 @@ async fn job_show_prints_state_runs_as_run_does() {
     assert!(shown.ends_with(states) && !shown.contains("__run_num__"), "{shown}");
     assert!(shown.contains("return:\n                True\n"), "{shown}");
 }
+
+#[tokio::test]
+async fn run_accepts_salts_options_for_state_output() {
+    for (options, present, absent) in [
+        (&["--state-output=terse"][..], "Name: vim - Function: pkg.installed", "ID: conf"),
+        (&["--state-output=mixed", "--static"], "ID: conf", "ID: vim"),
+        (&["--state-verbose=False"], "ID: conf", "vim"),
+    ] {
+        let arguments = [&["run", "*", "state.apply"], options].concat();
+        let CliOutput { out, err, .. } = with_failure(state_run(), 2, &arguments).await;
+        assert!(out.contains(present) && !out.contains(absent), "{options:?}: {out}{err}");
+    }
+}
