@@ -21,6 +21,7 @@ use saltern_store::view::JobSummary as Held;
 use saltern_wire::api::{
     ApiErrorCode, JobEvent, JobPage, JobState, JobSummary, JobView, SubmitJobRequest, SubmittedJob,
 };
+use saltern_wire::cast;
 use saltern_wire::trace::{TRACE_HEADER, TraceParent};
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use schemars::JsonSchema;
@@ -48,6 +49,10 @@ const SCAN_CHUNK: usize = 64;
 /// The maximum number of jobs that are scanned for one page. If few of them match or are readable,
 /// the operator gets a short page with a cursor for continuing.
 const SCANNED_MAX: usize = 4 * PAGE_MAX;
+
+/// The number of progress rows after which a page of jobs is cut short. Such rows are read only for
+/// an operator who is limited to some minions, and a job has up to one for each of its minions.
+const PROGRESS_ROWS_MAX: u64 = 250_000;
 
 /// An upper bound on the time between generating a jid and opening its job. It is far longer than
 /// the lifetime of a proposal.
@@ -156,12 +161,14 @@ pub async fn list(
             .as_deref()
             .map(|glob| matching_minions(tables, glob, &operator))
             .transpose()?;
-        job_page(
-            tables,
-            matching.or_else(|| operator.readable_ordinals(tables)).as_ref(),
-            &query,
-            limit,
-        )
+        let readable = operator.readable_ordinals(tables);
+
+        // The counts include former minions, as they do when a single job is shown.
+        let counted = readable
+            .is_some()
+            .then(|| tables.ordinals_ever(|id| Ok::<_, HttpError>(operator.can_read(id))))
+            .transpose()?;
+        job_page(tables, matching.or(readable).as_ref(), counted.as_ref(), &query, limit)
     })
     .await
 }
@@ -178,12 +185,15 @@ fn matching_minions(
 }
 
 /// Returns up to `limit` jobs that match `query`, newest first, with the cursor for the next page.
-/// If `minions` is given, only jobs that target at least one of them are included.
+/// If `minions` is given, only jobs that target at least one of them are included. If `counted` is
+/// given, the numbers of targeted and returned minions include only those minions.
 ///
-/// The page is shorter if it reaches the limit on its size or on the number of jobs scanned.
+/// The page is shorter if it reaches the limit on its size, or on the number of jobs or progress
+/// rows scanned.
 fn job_page(
     tables: &Tables,
     minions: Option<&RoaringBitmap>,
+    counted: Option<&RoaringBitmap>,
     query: &JobListQuery,
     limit: usize,
 ) -> Result<JobPage, HttpError> {
@@ -191,6 +201,7 @@ fn job_page(
     let mut bytes = 0;
     let mut before = query.before;
     let mut scanned = 0;
+    let mut progress_rows = 0;
     let mut function_filter = query.function.as_deref().map(GlobFilter::new).transpose()?;
 
     // Scan backwards in chunks. `before` is the cursor: the jid of the last job examined.
@@ -201,7 +212,7 @@ fn job_page(
         let has_more = chunk.len() > chunk_size;
         scanned += chunk_size;
 
-        for job in chunk.into_iter().take(chunk_size) {
+        for mut job in chunk.into_iter().take(chunk_size) {
             before = Some(job.jid);
 
             // Jobs are sorted by jid, and a jid is generated shortly before its job is opened. Once
@@ -222,10 +233,14 @@ fn job_page(
                 continue;
             }
 
+            if let Some(counted) = counted {
+                progress_rows += restrict_counts(tables, &mut job, counted)?;
+            }
+
             let job = summary(job);
             bytes += estimated_bytes(&job);
             jobs.push(job);
-            if bytes >= PAGE_BYTES_MAX {
+            if bytes >= PAGE_BYTES_MAX || progress_rows >= PROGRESS_ROWS_MAX {
                 return Ok(JobPage { jobs, next: before });
             }
         }
@@ -234,6 +249,33 @@ fn job_page(
             return Ok(JobPage { jobs, next: before.filter(|_| has_more) });
         }
     }
+}
+
+/// Reduces the numbers of targeted and returned minions in `job` to the minions in `counted`.
+/// Returns an upper bound on the number of progress rows that it read for this.
+fn restrict_counts(
+    tables: &Tables,
+    job: &mut Held,
+    counted: &RoaringBitmap,
+) -> Result<u64, HttpError> {
+    let targets = &job.job.targets;
+    if targets.is_subset(counted) {
+        return Ok(0);
+    }
+
+    // If every target has returned, which is the usual case, the targets alone give both numbers.
+    if u64::from(job.returned) == targets.len() {
+        job.targeted = cast::saturating::<u32>(targets.intersection_len(counted));
+        job.returned = job.targeted;
+        return Ok(0);
+    }
+
+    // A job that has been purged in the meantime has no minions left to count.
+    let (expected, answered) =
+        tables.job(&job.jid)?.map(|record| (record.expected, record.answered)).unwrap_or_default();
+    job.targeted = cast::saturating::<u32>(expected.intersection_len(counted));
+    job.returned = cast::saturating::<u32>(answered.intersection_len(counted));
+    Ok(expected.len())
 }
 
 /// Estimates the size of a job in a JSON page, in bytes.

@@ -122,6 +122,24 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
     Ok(())
 }
 
+/// Checks that the job list counts only the minions that a token can read, both if all minions have
+/// returned and if the unreadable one has not.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_job_list_counts_only_readable_minions() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+    let token = create_token(&test_cluster, &["eve", "--role", "viewer", "--target", "minion-1"])?;
+
+    shell.run("saltern run '*' test.ping")?;
+    test_cluster.cluster.fleet.minions[1].process.as_ref().context("it runs")?.freeze();
+    let jid = shell.start_job("'*' test.ping")?;
+    shell.retry(&format!("saltern job list -o table | grep '{jid}.* 1/2 '"))?;
+
+    let list = text(&saltern(&test_cluster, 0, &token, &["job", "list", "-o", "table"])?);
+    ensure!(list.matches(" 1/1 ").count() >= 2 && !list.contains("/2 "), "{list}");
+    Ok(())
+}
+
 /// Sends an HTTP request to the first master's API port over TLS, as any host on the network can.
 /// `head` is the request line with any headers. Returns the raw response.
 ///
