@@ -17,6 +17,7 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
 
     // Without a token, the user of the socket is an admin.
     shell.check_output("saltern token whoami", 0, &["admin"])?;
+    shell.run("saltern audit | grep -A1 time: | grep 'T..:..:.*Z'")?;
     shell.check_output("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
 
     // With the viewer token in either variable, reading works and everything else exits with 77

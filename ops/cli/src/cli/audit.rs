@@ -203,7 +203,7 @@ impl Printable for Entries {
     fn nested(&self) -> String {
         let shown = |entry: &AuditEntry| {
             let fields = json!({
-                "time": entry.time,
+                "time": entry.time.to_string(),
                 "actor": entry.actor,
                 "role": entry.role,
                 "action": entry.action,

@@ -170,7 +170,13 @@ impl Printable for Tokens {
     }
 
     fn nested(&self) -> String {
-        let by_name = self.0.iter().map(|token| (token.name.clone(), document(token))).collect();
+        let entry = |token: &TokenRecord| {
+            let mut fields = document(token);
+            fields["created"] = token.created.to_string().into();
+            fields["expires"] = token.expires.to_string().into();
+            (token.name.clone(), fields)
+        };
+        let by_name = self.0.iter().map(entry).collect();
         nested::text(&Value::Object(by_name), nested::SALT)
     }
 
@@ -205,7 +211,11 @@ impl Printable for WhoAmIOutput {
     }
 
     fn nested(&self) -> String {
-        nested::text(&self.document(), nested::SALT)
+        let mut fields = self.document();
+        if let Some(expires) = self.0.expires {
+            fields["expires"] = expires.to_string().into();
+        }
+        nested::text(&fields, nested::SALT)
     }
 
     fn table(&self) -> Table {

@@ -20,5 +20,6 @@ mod operator;
 mod shell;
 mod shipped;
 mod signals;
+mod times;
 mod tls;
 mod waiting;

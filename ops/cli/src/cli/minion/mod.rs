@@ -264,6 +264,9 @@ impl MinionOutput {
         if let Some(since) = self.0.since {
             map.insert("since".into(), since.to_string().into());
         }
+        if let Some(cloned) = self.0.cloned {
+            map.insert("cloned".into(), cloned.to_string().into());
+        }
         if let Some(round_trip_us) =
             map.shift_remove("round_trip_us").and_then(|value| value.as_u64())
         {
