@@ -158,6 +158,9 @@ struct OutgoingUpdates {
     synced: bool,
     /// The minions whose session at this master changed since the previous update.
     changed: BTreeSet<MinionId>,
+    /// The times at which minions detached from this master since the previous update. The table's
+    /// `departures` lacks those that still have a session at another master.
+    detached: BTreeMap<MinionId, LogicalTime>,
 }
 
 /// One master's view of which minion is attached to which master.
@@ -257,6 +260,9 @@ impl PresenceTable {
         let mut change = PresenceChange::default();
         if self.sessions.remove(minion).is_some() {
             self.mark_changed(minion);
+            for peer in self.peers.values_mut() {
+                peer.outgoing.detached.insert(minion.clone(), at);
+            }
             self.record_departure(Some(self.own), self.own, minion, at, &mut change);
         }
         change
@@ -369,7 +375,6 @@ impl PresenceTable {
     /// [`PresenceTable::handle_ack`].
     pub fn poll_update(&mut self, to: MasterId) -> Option<PresenceUpdate> {
         let boot = self.boot;
-        let departures = &self.departures;
         let sessions = &self.sessions;
         let outgoing = &mut self.peers.get_mut(&to)?.outgoing;
         outgoing.sequence += 1;
@@ -383,15 +388,14 @@ impl PresenceTable {
             changed.iter().filter_map(|minion| sessions.get(minion).cloned()).collect()
         };
 
-        // A changed minion that has no session here any more has departed.
-        let departed =
-            changed.iter().filter(|minion| !sessions.contains_key(minion)).map(|minion| {
-                let at = departures.get(minion).map(|(_, at)| *at).unwrap_or_default();
-                Departure { minion: minion.clone(), at }
-            });
+        // A minion that detached has departed, unless it has attached here again.
+        let departed = std::mem::take(&mut outgoing.detached)
+            .into_iter()
+            .filter(|(minion, _)| !sessions.contains_key(minion))
+            .map(|(minion, at)| Departure { minion, at })
+            .collect();
 
         // The update also says how many more minions can attach here (`room`).
-        let departed = departed.collect();
         let room = self.attach_capacity;
         let congestion_refusal = self.congestion_refusal.clone();
         Some(PresenceUpdate {

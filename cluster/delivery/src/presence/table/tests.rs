@@ -286,3 +286,22 @@ fn round_trip_is_sent_only_if_it_differs_and_is_not_a_presence_change() {
     one.note_round_trip(&minion("stranger"), 5);
     assert_eq!(one.peers_with_unsent_changes(), []);
 }
+
+/// Checks the departure time of a minion that leaves two masters at once, as a cloned one does.
+/// Each master still knows of the other's session when its own ends.
+#[test]
+fn a_minion_that_leaves_two_masters_has_a_departure_time() {
+    let [mut one, mut two] = tables();
+    one.attach(session_of("a", 5));
+    two.attach(session_of("a", 6));
+    sync(&mut one, &mut two, SECOND);
+    sync(&mut two, &mut one, SECOND);
+
+    one.detach(&minion("a"), at(7));
+    two.detach(&minion("a"), at(7));
+    sync(&mut one, &mut two, SECOND);
+    sync(&mut two, &mut one, SECOND);
+
+    assert_presence(&one, "a", SECOND, (Disconnected, Some(2), Some(7)));
+    assert_presence(&two, "a", SECOND, (Disconnected, Some(1), Some(7)));
+}
