@@ -39,7 +39,7 @@ mod minion;
 mod pillar;
 mod plan;
 pub mod progress;
-mod run;
+pub(crate) mod run;
 mod schema;
 mod secret;
 mod session;

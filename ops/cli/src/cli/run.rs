@@ -370,6 +370,11 @@ fn print_final_report(
         }
     }
 
+    let mut returns = tally.returns().values();
+    if let Some(hint) = returns.find_map(|view| bridge_hint(&tally.function, &view.value)) {
+        session.screen.note(&hint)?;
+    }
+
     if tally.failures() > 0 {
         session.screen.error("Minions returned with non-zero exit code")?;
     }
@@ -384,6 +389,19 @@ fn print_final_report(
     }
 
     Ok(())
+}
+
+/// Returns a hint about the Salt bridge if `value` is Salt's message for an unknown `function`, and
+/// that function is not built in. Returns `None` for any other return.
+pub(crate) fn bridge_hint(function: &str, value: &Value) -> Option<String> {
+    let is_unavailable = *value == format!("'{function}' is not available.");
+    (is_unavailable && catalog::find(function).is_none()).then(|| {
+        format!(
+            "{function} is not built in. Check the name. If it is a function of Salt or of your \
+             _modules directory, the minion needs Salt installed and `salt_bridge: true` in \
+             minion.yaml."
+        )
+    })
 }
 
 /// Returns whether a missing minion may still deliver a return.

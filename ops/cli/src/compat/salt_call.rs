@@ -7,6 +7,7 @@
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::CliError;
 use crate::cli::migration::minion_program;
+use crate::cli::run::bridge_hint;
 use clap::FromArgMatches;
 use saltern_wire::Value;
 use std::path::PathBuf;
@@ -131,7 +132,10 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
                 "local",
                 &value["local"],
                 code != 0,
-            ))?
+            ))?;
+            if let Some(hint) = bridge_hint(&arguments.function, &value["local"]) {
+                screen.note(&hint)?;
+            }
         }
         // `saltern-minion` has already printed the error to stderr.
         Err(_) if code != 0 => {}

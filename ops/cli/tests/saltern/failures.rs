@@ -79,3 +79,18 @@ async fn run_accepts_salts_options_for_state_output() {
         assert!(out.contains(present) && !out.contains(absent), "{options:?}: {out}{err}");
     }
 }
+
+#[tokio::test]
+async fn a_function_that_is_not_built_in_gets_a_hint_about_the_bridge() {
+    let arguments = ["run", "*", "greet.hello"];
+    with_failure(json!("'greet.hello' is not available."), 254, &arguments)
+        .await
+        .assert_code_and_stdout(
+            1,
+            "web-a:\n    True\nweb-b:\n    'greet.hello' is not available.\n",
+        )
+        .assert_stderr_contains("`salt_bridge: true`");
+
+    let other = with_failure(json!("no greeting"), 1, &arguments).await;
+    assert!(!other.err.contains("salt_bridge"), "{}", other.err);
+}
