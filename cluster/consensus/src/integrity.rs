@@ -64,8 +64,8 @@ pub async fn run_hash_comparison(consensus: Consensus) {
             HashComparison::Outvoted { index, majority } => {
                 let names: Vec<String> = majority.iter().map(|master| master.to_string()).collect();
                 let cause = format!(
-                    "the checksum of its cluster state at log index {index} differs from that of \
-                     the majority (masters {})",
+                    "the checksum of this master's cluster state at log index {index} differs \
+                     from that of the majority (masters {})",
                     names.join(", ")
                 );
                 consensus.tables().mark_diverged(&cause);

@@ -309,7 +309,8 @@ async fn measure_periodically(
                 tracing::warn!(
                     dir = %config.dir.display(),
                     %error,
-                    "cannot measure the free space of the data directory; retrying"
+                    "cannot measure the free space of the data directory; retrying, but if this \
+                     repeats, check that the directory exists and is accessible"
                 );
                 continue;
             }

@@ -41,7 +41,9 @@ pub async fn run_space_reclamation(consensus: Consensus) {
     loop {
         tokio::time::sleep(RECLAIM_INTERVAL).await;
         if let Err(error) = reclaim(&consensus).await {
-            tracing::warn!(%error, "cannot reclaim unused disk space in the data directory; retrying");
+            tracing::warn!(%error, "cannot reclaim unused disk space in the data directory; \
+                                 retrying, but if this repeats, check the disk and its free \
+                                 space");
         }
     }
 }

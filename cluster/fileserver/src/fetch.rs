@@ -240,27 +240,32 @@ impl Fetcher {
         loop {
             // Request the next part. `size` is the size of the whole pack. The error messages refer
             // to the source master as "it".
-            let (size, data) = match peers::send_call(local, download.from, download.next_call())
-                .await
-            {
-                // The source is still creating the pack.
-                Ok(FilesReply::Working)
-                    if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
-                {
-                    continue;
-                }
-                Ok(FilesReply::Working) => {
-                    return Err("timed out waiting for that master to prepare the download".into());
-                }
-                Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
-                    (size, data)
-                }
-                Err(PeerCallError::Failed(cause)) => return Err(cause),
-                Ok(_) | Err(PeerCallError::Unreachable) => {
-                    self.interrupted = (download.received_bytes > 0).then_some(download);
-                    return Err("that master is not responding".into());
-                }
-            };
+            let (size, data) =
+                match peers::send_call(local, download.from, download.next_call()).await {
+                    // The source is still creating the pack.
+                    Ok(FilesReply::Working)
+                        if local.consensus.clock().monotonic() < last_progress + PACK_TIMEOUT =>
+                    {
+                        continue;
+                    }
+                    Ok(FilesReply::Working) => {
+                        return Err(
+                            "timed out waiting for that master to prepare the download of file \
+                                revisions; the download is retried"
+                                .into(),
+                        );
+                    }
+                    Ok(FilesReply::Part { size, data }) if !data.is_empty() || size == 0 => {
+                        (size, data)
+                    }
+                    Err(PeerCallError::Failed(cause)) => return Err(cause),
+                    Ok(_) | Err(PeerCallError::Unreachable) => {
+                        self.interrupted = (download.received_bytes > 0).then_some(download);
+                        return Err(
+                            "that master is not responding; check `saltern cluster status`".into(),
+                        );
+                    }
+                };
 
             last_progress = local.consensus.clock().monotonic();
 
@@ -269,8 +274,8 @@ impl Fetcher {
             let needed = size.saturating_mul(2).saturating_sub(download.received_bytes);
             if needed > local.writable_bytes() {
                 return Err(format!(
-                    "the download needs {needed} free bytes in {} in addition to the disk \
-                     reserve; free some disk space",
+                    "the download needs {needed} free bytes in {} in addition to the disk reserve \
+                     (the space that disk_reserve_mib keeps free); free some disk space",
                     local.data_dir.display()
                 ));
             }

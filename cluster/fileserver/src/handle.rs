@@ -482,7 +482,9 @@ mod tests {
 
         assert_eq!(
             reply,
-            Err("the prepared download is no longer available on that master".into())
+            Err("the prepared download is no longer available on that master; the download of \
+                 the file revisions is retried"
+                .into())
         );
     }
 }

@@ -111,7 +111,9 @@ impl Packs {
 
         match tokio::time::timeout(WORKING_AFTER, part).await {
             Ok(part) => part.unwrap_or_else(|| {
-                Err("the prepared download is no longer available on that master".into())
+                Err("the prepared download is no longer available on that master; the download of \
+                     the file revisions is retried"
+                    .into())
             }),
             Err(_) => Ok(FilesReply::Working),
         }

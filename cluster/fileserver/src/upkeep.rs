@@ -65,7 +65,8 @@ async fn cleanup_loop(local: &LocalTree) {
             tracing::warn!(
                 tree = %local.tree,
                 %error,
-                "cannot remove unused data from this master's git repository; retrying later"
+                "cannot remove unused data from this master's git repository; retrying later, but \
+                 if this repeats, check the disk of the data directory"
             );
         }
     }
@@ -194,7 +195,8 @@ async fn verify_loop(local: &LocalTree) {
             Err(RepositoryError::Corrupt(cause)) => recover_from_corruption(local, &cause).await,
             Err(error) => {
                 tracing::warn!(tree = %local.tree, %error, "cannot run the periodic integrity check of this master's git \
-                                 repository; retrying later")
+                                 repository; retrying later, but if this repeats, check the disk \
+                                 of the data directory")
             }
         }
 

@@ -367,7 +367,8 @@ pub async fn authorise(
                 ?caller,
                 path = request.uri().path(),
                 reason = refusal.0.message,
-                "API request rejected: authentication failed"
+                "API request rejected: authentication failed; if you do not recognise the caller, \
+                 find out who is sending these requests"
             );
             refusal.into_response()
         }
@@ -386,7 +387,9 @@ pub async fn require_role(
         Ok(()) => next.run(request).await,
         Err(refusal) => {
             let path = request.uri().path();
-            tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "API request rejected: the caller does not have the required role");
+            tracing::warn!(operator = operator.name, role = %operator.role, %needs, path, "API request rejected: the caller does not have the required \
+                                 role; if it needs access, give it a token with the role shown in \
+                                 `needs`");
             let target = format!("{} {path}", request.method());
             consensus
                 .audit_denied_request(

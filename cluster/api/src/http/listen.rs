@@ -43,7 +43,10 @@ pub enum ListenError {
         path: PathBuf,
     },
     /// The Unix socket could not be created.
-    #[error("cannot create the API socket {path}: {source}")]
+    #[error(
+        "cannot create the API socket {path}: {source}; check the permissions of its \
+             directory, or change `socket` in the master's configuration"
+    )]
     Socket {
         /// The path of the socket.
         path: PathBuf,

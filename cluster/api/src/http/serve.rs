@@ -131,7 +131,8 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API's Unix socket; retrying");
+                tracing::warn!(%error, "cannot accept a connection on the API's Unix socket; retrying, \
+                                 but if this repeats, check the master's limit on open files");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -197,7 +198,8 @@ pub async fn serve_tls(
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API port; retrying");
+                tracing::warn!(%error, "cannot accept a connection on the API port; retrying, but if \
+                                 this repeats, check the master's limit on open files");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

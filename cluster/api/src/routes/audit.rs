@@ -178,7 +178,7 @@ impl Api {
             target,
             cause,
             "cannot write to the audit log; the action was carried out, and this line may be its \
-             only record"
+             only record, so keep it"
         );
     }
 }

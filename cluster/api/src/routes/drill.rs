@@ -65,7 +65,8 @@ pub async fn perform_step(
                 drill = id,
                 title,
                 operator = operator.name,
-                "drill started on this master; faults may be injected on purpose"
+                "drill started on this master; faults may be injected on purpose to test how the \
+                 cluster handles failures, so no action is needed if the drill was planned"
             );
 
             // Every master derives the same request id, so the audit log gets only one entry.
@@ -101,7 +102,8 @@ pub async fn perform_step(
                 fault = fault.name(),
                 duration_ms,
                 operator = operator.name,
-                "drill injected a fault into this master; the fault ends automatically"
+                "drill injected a fault into this master; the fault ends automatically, so no \
+                 action is needed"
             );
             apply_process_fault(&api, &drill, &fault);
         }
@@ -112,7 +114,8 @@ pub async fn perform_step(
             tracing::warn!(
                 drill = id,
                 operator = operator.name,
-                "drill faults reverted on this master; no action is needed"
+                "drill faults reverted on this master: the failures that `saltern drill run` \
+                 simulated are over; no action is needed"
             );
         }
 
@@ -228,7 +231,9 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 // Simulate the crash by replacing this process with a new one, which stays down for
                 // `down_ms`. The call returns only if it fails.
                 let error = outage::exec_again(Some(Duration::from_millis(down_ms)));
-                tracing::error!(%error, "cannot simulate a crash for the drill; this master keeps running");
+                tracing::error!(%error, "cannot simulate a crash for the drill; this master keeps \
+                                 running, so the drill has not tested a crash; fix the error and \
+                                 run the drill again");
             }
             Fault::Freeze { duration_ms } => {
                 match outage::freeze(Duration::from_millis(duration_ms)).await {
@@ -238,7 +243,9 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                             "this master resumed after a drill froze it; no action is needed"
                         )
                     }
-                    Err(error) => tracing::error!(%error, "cannot freeze this master for the drill; it keeps running"),
+                    Err(error) => tracing::error!(%error, "cannot freeze this master for the drill; it keeps running, so \
+                                 the drill has not tested a freeze; fix the error and run the \
+                                 drill again"),
                 }
             }
             Fault::Restart {} => {

@@ -107,7 +107,10 @@ pub async fn show(
         }
         Err(error) => Err(HttpError::new(
             ApiErrorCode::Internal,
-            format!("cannot read drill report {name}: {error}"),
+            format!(
+                "cannot read drill report {name}: {error}; check the disk and permissions of \
+                     the master's data directory, or try another master"
+            ),
         )),
     })
     .await

@@ -145,7 +145,7 @@ pub async fn metrics(State(api): State<Arc<Api>>) -> Response {
         }
         Err(error) => HttpError::new(
             ApiErrorCode::Internal,
-            format!("cannot encode the metrics: {error}; this is a bug"),
+            format!("cannot encode the metrics: {error}; this is a bug, please report it"),
         )
         .into_response(),
     }

@@ -266,7 +266,9 @@ async fn dispatch_via(
         match api.consensus.mesh().call(master, Channel::Work, &request, DISPATCH_TIMEOUT).await {
             Ok(Response::Dispatched(outcomes)) => Ok(outcomes.into_iter().collect()),
             Ok(Response::Failed(cause)) => Err(cause),
-            Ok(_) => Err("unexpected response (this is a bug)".into()),
+            Ok(_) => Err("the minion's master sent an unexpected response (this is a bug, please \
+                          report it)"
+                .into()),
             Err(error) => Err(error.to_string()),
         }
     };

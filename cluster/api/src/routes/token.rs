@@ -69,7 +69,7 @@ pub async fn create(
         (None, None) => {
             return Err(HttpError::new(
                 ApiErrorCode::Internal,
-                "no API token was generated; this is a bug, try again",
+                "no API token was generated; this is a bug, please report it and try again",
             ));
         }
     };

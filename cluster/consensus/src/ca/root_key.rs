@@ -77,7 +77,10 @@ pub enum RootKeyError {
     #[error("cannot decrypt the root key: the passphrase is wrong, or the file was modified")]
     Decryption,
     /// The key derivation failed.
-    #[error("cannot derive an encryption key from the root key's passphrase: {0}")]
+    #[error(
+        "cannot derive an encryption key from the root key's passphrase: {0}; check that this \
+             machine has enough free memory, and try again"
+    )]
     Derivation(String),
 }
 

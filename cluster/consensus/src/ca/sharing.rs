@@ -270,7 +270,8 @@ pub async fn reshare_among(
         let reasons = errors.join("; ");
         return Err(CaError::Unavailable(format!(
             "cannot redistribute the CA key: only {formed_count} of {desired_count} masters \
-             stored their new share, need {threshold} ({reasons})"
+             stored their new share, need {threshold} ({reasons}); check those masters with \
+             `saltern cluster status`"
         )));
     }
 
@@ -438,7 +439,7 @@ pub async fn make_dealer_commitment(
     {
         return Err(CaError::Rejected(format!(
             "refused to split the CA key among more than {MASTERS_MAX} masters, the limit for a \
-             cluster"
+             cluster; the leader should never request this, so run `saltern doctor`"
         )));
     }
 
@@ -447,7 +448,7 @@ pub async fn make_dealer_commitment(
     if current.number != from {
         return Err(CaError::Rejected(format!(
             "refused an outdated request to redistribute the CA key: the current key distribution \
-             is number {}, not {from}",
+             is number {}, not {from}; no action is needed unless this repeats",
             current.number
         )));
     }
@@ -558,7 +559,8 @@ pub async fn form_own_share(
     // `stored` is nested: the disk task can fail to run, and the write itself can fail.
     stored.and_then(|stored| stored).map_err(|error| {
         FormShareError::Holder(format!(
-            "cannot write this master's share of the CA key to disk: {error}"
+            "cannot write this master's share of the CA key to disk: {error}; check the free \
+             space and permissions of its data directory"
         ))
     })?;
     Ok(share.public_key())
@@ -622,7 +624,7 @@ pub async fn deal_part(
     if !sharing.dealers.contains(&consensus.id()) || !sharing.holders.contains(&holder) {
         return Err(CaError::Rejected(format!(
             "refused to send a part of the CA key to master {holder}: key distribution {number} \
-             does not include both masters"
+             does not include both masters; if this repeats, run `saltern doctor`"
         )));
     }
 
@@ -636,7 +638,8 @@ pub async fn deal_part(
     if !holders_match_voters(&sharing.holders, &consensus.group().leader_state().voters, &listed) {
         return Err(CaError::Rejected(format!(
             "refused to send a part of the CA key: the recipients of key distribution {number} \
-             are not the voters that this master knows"
+             are not the voters that this master knows; this can happen while the voters change, \
+             but if it repeats, run `saltern doctor`"
         )));
     }
 
@@ -692,7 +695,8 @@ pub async fn erase_old_shares(consensus: &Consensus) {
         .run(move || shares.retain(&|stored| stored >= number))
         .await;
     if let Err(error) = erased.and_then(|erased| erased) {
-        tracing::warn!(%error, "cannot delete an old share of the CA key from disk; retrying");
+        tracing::warn!(%error, "cannot delete an old share of the CA key from disk; retrying, but \
+                                if this repeats, check the disk of the data directory");
     }
 }
 

@@ -138,7 +138,7 @@ impl Consensus {
         let write = ProposeRequest::control(note).on_behalf_of(actor).within(AUDIT_WRITE_TIMEOUT);
         if let Err(error) = self.propose(write).await {
             tracing::warn!(%error, "cannot record a refused request in the audit log; the request \
-                                 was still refused");
+                                 was still refused, and no action is needed unless this repeats");
         }
     }
 

@@ -203,7 +203,8 @@ async fn accept_and_handshake(
                 // until some are freed.
                 tracing::warn!(
                     %error,
-                    "cannot accept a connection from another master; retrying"
+                    "cannot accept a connection from another master; retrying, but if this \
+                     repeats, check this master's limit on open files"
                 );
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;

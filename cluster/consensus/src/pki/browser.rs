@@ -54,15 +54,20 @@ pub fn load_or_create_certificate(
     };
 
     // The file must contain a private key and at least one certificate, in any order.
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
-        .map_err(|error| invalid(format!("no private key: {error}")))?;
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| {
+        invalid(format!(
+            "no private key: {error}; put the web UI's private key and \
+                                 certificate in this file, or delete it to get a self-signed \
+                                 certificate"
+        ))
+    })?;
     let chain: Result<Vec<CertificateDer<'static>>, _> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     let chain = chain.map_err(|error| invalid(error.to_string()))?;
     if chain.is_empty() {
         return Err(invalid(
-            "the file holds no certificate; append the certificate and its chain after the \
-             private key"
+            "the web UI's certificate file holds no certificate; append the certificate and its \
+             chain after the private key"
                 .into(),
         ));
     }
@@ -70,7 +75,11 @@ pub fn load_or_create_certificate(
     let key = any_supported_type(&key).map_err(|error| invalid(error.to_string()))?;
     let certified_key = CertifiedKey::new(chain, key);
     certified_key.keys_match().map_err(|_| {
-        invalid("the first certificate in the file does not match the private key".into())
+        invalid(
+            "the first certificate in the file does not match the private key; put the web \
+                 UI's own certificate first, followed by its chain"
+                .into(),
+        )
     })?;
     Ok(Arc::new(certified_key))
 }

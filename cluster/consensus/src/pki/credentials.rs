@@ -179,8 +179,8 @@ impl Credentials {
         })?;
         if file.format > FORMAT {
             let cause = format!(
-                "it has format {}, but this version of Saltern reads only up to {FORMAT} (upgrade \
-                 this machine)",
+                "the file has format {}, but this version of Saltern reads only up to {FORMAT} \
+                 (upgrade this machine)",
                 file.format
             );
             return Err(malformed(dir, MASTER_FILE, cause));
@@ -235,8 +235,8 @@ impl Credentials {
             Err(error) => {
                 tracing::warn!(
                     cause = error.to_string(),
-                    "cannot load the saved master list; using the older one in \
-                                 master.json until the cluster provides a new one"
+                    "cannot load the saved master list; using the older one in master.json until \
+                     the cluster provides a new one, so no action is needed"
                 )
             }
         }

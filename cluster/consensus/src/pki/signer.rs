@@ -132,8 +132,8 @@ impl Signer {
         let bytes = self.shares.find_by_epoch(number);
         let bytes = bytes.ok_or_else(|| {
             CaError::Share(format!(
-                "this master has no share of the CA key (distribution {number}), \
-                                 so it cannot help to sign"
+                "this master has no share of the CA key (distribution {number}), so it cannot \
+                 help to sign; if this persists, run `saltern doctor`"
             ))
         })?;
         Ok(Share::from_bytes(&bytes)?)
@@ -192,8 +192,9 @@ impl Signable {
                 let ca = ca_public_key(tables)?;
                 let record = master_list.master(*master).ok_or_else(|| {
                     CaError::Rejected(format!(
-                        "refused to sign a certificate for master {master}, which is not \
-                                 in the master list"
+                        "refused to sign a certificate for master {master}, which is not in the \
+                         master list; if that master should be a member, run `saltern-master \
+                         join` on it with a new token"
                     ))
                 })?;
                 let cluster = master_list.cluster;
@@ -212,7 +213,7 @@ impl Signable {
                 let missing = || {
                     CaError::Rejected(format!(
                         "refused to sign master list {generation}.{version}, because that version \
-                         is not waiting for a signature"
+                         is not waiting for a signature; no action is needed unless this repeats"
                     ))
                 };
                 matching.map(|next| Signed::message(&next)).ok_or_else(missing)
@@ -226,7 +227,7 @@ impl Signable {
                 if (newest.cluster, newest.master_list) != (master_list.cluster, current) {
                     return Err(CaError::Rejected(format!(
                         "refused to sign an outdated statement about the master list: the current \
-                         version is {}.{}",
+                         version is {}.{}; no action is needed unless this repeats",
                         current.0, current.1
                     )));
                 }
@@ -235,7 +236,8 @@ impl Signable {
                 if newest.age_seconds_max != setting {
                     return Err(CaError::Rejected(format!(
                         "refused to sign a statement about the master list: the setting \
-                         auth_max_stale_seconds is {setting}, but the request has {}",
+                         auth_max_stale_seconds is {setting}, but the request has {}; no action \
+                         is needed if the setting has just been changed",
                         newest.age_seconds_max
                     )));
                 }
@@ -255,8 +257,8 @@ pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, 
     let joined = tables.masters()?.into_iter().find(|row| row.master == master);
     let row = joined.ok_or_else(|| {
         CaError::Rejected(format!(
-            "refused to sign a certificate for master {master}: no master has \
-                                 that id"
+            "refused to sign a certificate for master {master}: no master has that id; check the \
+             masters with `saltern cluster status`"
         ))
     })?;
     let cluster = master_list.cluster;
@@ -268,9 +270,12 @@ pub fn certificate_of(tables: &Tables, master: MasterId) -> Result<Certificate, 
 /// the list cannot be decoded.
 pub(crate) fn current_master_list(tables: &Tables) -> Result<MasterList, CaError> {
     let signed = tables.master_list().ok_or(CaError::NoCluster)?;
-    signed
-        .decode_unverified()
-        .map_err(|error| CaError::Rejected(format!("the stored master list is corrupt: {error}")))
+    signed.decode_unverified().map_err(|error| {
+        CaError::Rejected(format!(
+            "the stored master list is corrupt: {error}; run `saltern \
+                                 doctor`, and please report it"
+        ))
+    })
 }
 
 /// Returns the public key of the cluster's CA. Fails if the cluster is not bootstrapped.

@@ -81,8 +81,13 @@ impl ProposalBatcher {
     ) -> Result<Written, GroupError> {
         let (reply_sender, reply_receiver) = oneshot::channel();
         let queue = if bulk { &self.bulk } else { &self.control };
-        let stopped =
-            || GroupError::Stopped("the task that writes to the Raft log has stopped".into());
+        let stopped = || {
+            GroupError::Stopped(
+                "the task that writes to the Raft log has stopped; unless this \
+                                 master is shutting down, check its log and restart it"
+                    .into(),
+            )
+        };
         queue
             .send(QueuedProposal { proposal: encoded, reply: reply_sender })
             .await

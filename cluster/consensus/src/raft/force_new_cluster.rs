@@ -40,10 +40,16 @@ pub enum ForceNewClusterError {
     #[error(transparent)]
     Store(#[from] saltern_store::StoreError),
     /// A write to the log failed.
-    #[error("cannot write to the Raft log: {0}")]
+    #[error(
+        "cannot write to the Raft log: {0}; check the free space and permissions of the data \
+             directory, then run the command again"
+    )]
     Write(#[from] std::io::Error),
     /// Stored data is missing, or this build cannot decode it.
-    #[error("cannot read {what} from this master's data: {cause}")]
+    #[error(
+        "cannot read {what} from this master's data: {cause}; recover on another surviving \
+             master, or restore a backup"
+    )]
     Unreadable {
         /// A description of the data, such as "the vote".
         what: String,

@@ -438,7 +438,8 @@ impl RaftSnapshotBuilder<Types> for Machine {
                 // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {
                     tracing::warn!(%error, "cannot create a Raft snapshot because disk space or file \
-                                 descriptors ran out; retrying");
+                                 descriptors ran out; retrying, but free some disk space or raise \
+                                 the limit on open files, whichever `error` names");
                     tokio::time::sleep(SNAPSHOT_RETRY).await;
                 }
                 Err(error) => return Err(io::Error::other(error)),

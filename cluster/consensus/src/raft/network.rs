@@ -212,7 +212,11 @@ impl Network {
         });
 
         let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
-            Err(network_error(format!("sending a Raft heartbeat was interrupted: {error}")).into())
+            Err(network_error(format!(
+                "sending a Raft heartbeat was interrupted: {error}; no action is \
+                                 needed unless this repeats"
+            ))
+            .into())
         })?;
         Ok(response.into_stream_result(matching, matching))
     }

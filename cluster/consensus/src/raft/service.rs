@@ -108,7 +108,8 @@ impl RaftService {
                 let rpc: AppendEntriesRequest<Types> = unpack(&bytes)?;
                 if !rpc.entries.is_empty() {
                     return Err("refused a Raft heartbeat that contains log entries; this is a \
-                                bug, or the masters run different versions"
+                                bug, or the masters run different versions; compare their \
+                                versions, and please report it if they are the same"
                         .into());
                 }
 
@@ -211,8 +212,8 @@ impl RaftService {
         let bytes = manifest.files.iter().map(|file| file.len).sum::<u64>();
         if disk_space.free_bytes.saturating_sub(bytes) < disk_space.reserve_bytes / 2 {
             return Err(format!(
-                "not enough disk space to receive a Raft snapshot of {bytes} \
-                                bytes: {disk_space}"
+                "not enough disk space to receive a Raft snapshot of {bytes} bytes: {disk_space}; \
+                 that master cannot catch up until you free some space on it"
             ));
         }
 

@@ -579,7 +579,7 @@ impl Proposer {
                 %revision,
                 count = has_own_verdict.len(),
                 "unexpected reply to a batch of data from minions, which is a bug; the minions \
-                 will retry"
+                 will retry, but please report it"
             );
             return Err(CallError::Unknown);
         };

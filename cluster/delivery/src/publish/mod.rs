@@ -88,8 +88,8 @@ pub fn start(
 ) {
     let Some(admitted) = sessions.take_admitted() else {
         tracing::error!(
-            "the job publisher was started twice, which is a bug; ignoring the second \
-                         start"
+            "the job publisher was started twice, which is a bug; ignoring the second start, \
+             which is harmless, but please report it"
         );
         return;
     };
@@ -332,7 +332,8 @@ impl PublishTask {
             Ok(job) => job,
             Err(error) => {
                 tracing::error!(%jid, %error, "cannot decode a job in the Raft log, so it is not sent to \
-                                 minions; this is a bug or corrupt data");
+                                 minions; this is a bug or corrupt data, please report it and \
+                                 submit the job again");
                 return;
             }
         };
@@ -630,7 +631,8 @@ impl PublishTask {
 
         if let Err(error) = &outcome {
             tracing::error!(%error, "cannot broadcast a message to minions; jobs are resent to \
-                                 minions that do not accept them");
+                                 minions that do not accept them, so no action is needed unless \
+                                 this repeats");
         }
 
         self.sessions.rejections().count_frame(outcome.is_ok());

@@ -168,8 +168,8 @@ pub(crate) async fn execute_call(
         Call::Pillar(request) => {
             let pillar = shared.pillar.as_ref().ok_or_else(|| {
                 CallError::Invalid(
-                    "this master cannot serve pillar data because its pillar service \
-                                 is not running; this is a bug"
+                    "this master cannot serve pillar data because its pillar service is not \
+                     running; this is a bug, please report it and restart this master"
                         .into(),
                 )
             })?;
@@ -230,14 +230,15 @@ fn check_parts(parts: &[ReturnPart]) -> Result<(), CallError> {
             let len = body.len();
             return Err(CallError::Invalid(format!(
                 "part {number} of the return of job {jid} has {len} bytes, which exceeds the \
-                 limit of {RETURN_PART_BYTES_MAX}; this is a bug in the minion"
+                 limit of {RETURN_PART_BYTES_MAX}; this is a bug in the minion, please report it"
             )));
         }
 
         if number >= count || usize::from(*count) > PARTS_MAX {
             return Err(CallError::Invalid(format!(
                 "invalid part number {number} of {count} in the return of job {jid}: a return has \
-                 at most {PARTS_MAX} parts, numbered from 0; this is a bug in the minion"
+                 at most {PARTS_MAX} parts, numbered from 0; this is a bug in the minion, please \
+                 report it"
             )));
         }
     }
@@ -258,7 +259,10 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
         }
 
         check_depth(value).map_err(|error| {
-            CallError::Invalid(format!("invalid mine value of {function}: {error}"))
+            CallError::Invalid(format!(
+                "invalid mine value of {function}: {error}; make the function \
+                                 return less deeply nested data"
+            ))
         })?;
         let len = value.as_ref().map_or(0, |value| value.to_string().len());
         if len > MINE_VALUE_BYTES_MAX {
@@ -274,8 +278,12 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
 
 /// Validates the nesting depth and the total size of a minion's grains.
 fn check_facts(facts: &Map) -> Result<(), CallError> {
-    check_depth(facts.values())
-        .map_err(|error| CallError::Invalid(format!("invalid grains: {error}")))?;
+    check_depth(facts.values()).map_err(|error| {
+        CallError::Invalid(format!(
+            "invalid grains: {error}; make the minion's custom grains less \
+                                 deeply nested"
+        ))
+    })?;
     let len = serde_json::to_vec(facts).map_or(usize::MAX, |bytes| bytes.len());
     if len > FACTS_BYTES_MAX {
         return Err(CallError::Invalid(format!(

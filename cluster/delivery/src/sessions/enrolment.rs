@@ -41,7 +41,9 @@ pub(super) async fn redeem(
     };
 
     if !is_decided {
-        let reason = "no majority of the masters has decided on the enrolment".into();
+        let reason = "no majority of the masters has decided on the enrolment of this minion, \
+                      which will retry; if this persists, check `saltern cluster status`"
+            .into();
         queue.end(vec![ToMinion::Bye { reason, retry_after_ms: RETRY_AFTER_MS }]);
     }
 }

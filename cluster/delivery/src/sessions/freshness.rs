@@ -98,7 +98,7 @@ async fn serve_proofs(replica: Arc<dyn Replica>, mut waiting: mpsc::Receiver<Pro
                     cause,
                     minions = batch.len(),
                     "cannot confirm the master list with a majority of the masters; starting \
-                     minions wait and retry"
+                     minions wait and retry; if this persists, check `saltern cluster status`"
                 )
             }
         }

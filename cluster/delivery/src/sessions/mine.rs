@@ -68,7 +68,8 @@ pub(super) async fn check_readers(
         for (readers, function) in restrictions {
             if let Err(error) = readers.stored_matcher(budget) {
                 return Err(CallError::Invalid(format!(
-                    "invalid {ALLOW} of mine function {function}: {error}"
+                    "invalid {ALLOW} of mine function {function}: {error}; correct that target in \
+                     the function's mine configuration"
                 )));
             }
         }

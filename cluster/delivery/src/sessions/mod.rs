@@ -503,7 +503,7 @@ impl SessionsState {
             if !accepted {
                 return Err(
                     "a minion cannot open a standby (failover) connection until its key is \
-                            accepted",
+                     accepted; check the key with `saltern key list`",
                 );
             }
             return standby::fits(counts, self.capacity).then_some(()).ok_or(NO_STANDBY);

@@ -208,7 +208,8 @@ fn notify_standbys(sessions: &Sessions, peer: MasterId, now: Duration) {
             %peer,
             minions = count,
             "another master is not responding; notifying its minions that have a standby \
-             connection to this master, so that they can fail over"
+             connection (a spare) to this master, so that they can fail over; check that master \
+             with `saltern cluster status`"
         );
     }
 }

@@ -293,8 +293,11 @@ impl Roster {
             if old.agent.is_unaware_of(&session.agent) {
                 messages.push(ToMinion::OtherAgent { number: session.agent.number });
             }
-            let reason =
-                format!("minion {} opened a newer connection, which replaces this one", old.minion);
+            let reason = format!(
+                "minion {} opened a newer connection, which replaces this one; if this \
+                         repeats, check whether two machines use the same minion key",
+                old.minion
+            );
             messages.push(ToMinion::Bye { reason, retry_after_ms });
             old.send_queue.end(messages);
         }
@@ -401,7 +404,9 @@ impl Roster {
             // Remove the session from the count now, so that the next arrival does not see it as
             // excess again.
             self.table.lock().standbys.remove(&key);
-            let reason = "its place is needed for minions that work through this master".into();
+            let reason = "this spare connection for failover was closed because its place is \
+                          needed for minions that work through this master; no action is needed"
+                .into();
             standby.send_queue.end(vec![ToMinion::Bye { reason, retry_after_ms }]);
         }
     }

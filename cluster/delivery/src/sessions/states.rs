@@ -162,8 +162,8 @@ pub(super) async fn startup(
     {
         return Err(CallError::Invalid(
             "startup_states from an earlier start of this minion are still running or have just \
-             run"
-            .into(),
+             run, so they are not run again; no action is needed"
+                .into(),
         ));
     }
 

@@ -75,7 +75,7 @@ pub(super) async fn write(
                     len,
                     max,
                     "dropped a message to a minion because it exceeds the size limit; this is a \
-                     bug"
+                     bug, please report it"
                 );
             }
             Err(error) => {

@@ -33,7 +33,10 @@ impl Jobs {
         let Some(record) = record else {
             return Err(ApiError::new(
                 ApiErrorCode::NotFound,
-                format!("cannot kill job {jid}: its record has already been purged"),
+                format!(
+                    "cannot kill job {jid}: its record has already been purged (jobs are \
+                         deleted after keep_jobs_seconds); check the id with `saltern job list`"
+                ),
             ));
         };
 

@@ -167,7 +167,7 @@ impl FileServer {
             let count = read.objects.len();
             return Err(ServeError::Invalid(format!(
                 "invalid file request for {count} objects: the number must be 1 to \
-                 {OBJECTS_PER_READ_MAX}; this is a bug in the minion"
+                 {OBJECTS_PER_READ_MAX}; this is a bug in the minion, please report it"
             )));
         }
 

@@ -103,7 +103,8 @@ pub(super) fn store(
     if (size - offset).saturating_add(HEADROOM_BYTES) > free_bytes {
         return refuse(format!(
             "an upload of {size} bytes would leave the master with less than 1 GiB above its disk \
-             reserve; delete uploads in minions/ in its data directory, or free other disk space"
+             reserve (the space that disk_reserve_mib keeps free); delete uploads in minions/ in \
+             its data directory, or free other disk space"
         ));
     }
 

@@ -31,7 +31,10 @@ pub enum ArchiveWriteError {
     )]
     NotBootstrapped,
     /// The receiver stopped reading.
-    #[error("the backup was aborted because its receiver stopped reading")]
+    #[error(
+        "the backup was aborted because its receiver stopped reading; run `saltern snapshot \
+             save` again"
+    )]
     ReceiverGone,
 }
 

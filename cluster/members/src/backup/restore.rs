@@ -81,7 +81,10 @@ pub struct RestoreRequest {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A file cannot be read or written.
-    #[error("cannot restore the backup: {path}: {source}")]
+    #[error(
+        "cannot restore the backup: {path}: {source}; fix the cause, then run the restore \
+             again"
+    )]
     File {
         /// The file's path.
         path: PathBuf,
@@ -97,7 +100,10 @@ pub enum RestoreError {
         source: ArchiveError,
     },
     /// The archive is intact, but contains data that this build cannot read.
-    #[error("cannot restore {path} with this version of Saltern: {cause}; nothing was written")]
+    #[error(
+        "cannot restore {path} with this version of Saltern: {cause}; nothing was written, so \
+             run the restore with the version that made the backup, or a newer one"
+    )]
     Unreadable {
         /// The archive's path.
         path: PathBuf,
@@ -119,7 +125,7 @@ pub enum RestoreError {
     /// masters.
     #[error(
         "--generation {wanted} is too low: minions would ignore the restored cluster unless it is \
-         above the backup's generation, {held}"
+         above the backup's generation, {held}; pass a higher number"
     )]
     Generation {
         /// The requested generation.

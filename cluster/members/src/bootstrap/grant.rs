@@ -229,7 +229,8 @@ pub async fn issue(
             %gone,
             %master,
             name = joiner.name,
-            "a master that lost its data is rejoining under a new id"
+            "a master that lost its data is rejoining under a new id; no action is needed if \
+             someone ran `saltern-master rejoin` on it"
         );
     }
 
@@ -491,7 +492,13 @@ pub fn check(joiner: &Joiner) -> Result<(), ApiError> {
 fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, MasterList), ApiError> {
     let signed = replica.tables().master_list().ok_or_else(not_bootstrapped)?;
     let malformed = |error| {
-        ApiError::new(ApiErrorCode::Internal, format!("the stored master list is corrupt: {error}"))
+        ApiError::new(
+            ApiErrorCode::Internal,
+            format!(
+                "the stored master list is corrupt: {error}; run `saltern \
+                                 doctor`, and please report it"
+            ),
+        )
     };
     let decoded = signed.decode_unverified().map_err(malformed)?;
     Ok((signed, decoded))

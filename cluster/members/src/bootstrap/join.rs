@@ -53,7 +53,10 @@ pub enum JoinError {
         failure: ApiError,
     },
     /// A master's grant contradicts itself or the token.
-    #[error("cannot join: the master at {address} sent unusable credentials: {cause}")]
+    #[error(
+        "cannot join: the master at {address} sent unusable credentials: {cause}; check that \
+             master with `saltern doctor`, then join again with a new token"
+    )]
     Grant {
         /// The master's address.
         address: Address,
@@ -196,7 +199,7 @@ pub fn credentials_from_grant(
 ) -> Result<Credentials, String> {
     if grant.ca.fingerprint() != pinned {
         return Err(format!(
-            "its CA has the fingerprint {}, but {pinned} was expected",
+            "that master's CA has the fingerprint {}, but {pinned} was expected",
             grant.ca.fingerprint()
         ));
     }
@@ -237,7 +240,7 @@ pub fn credentials_from_grant(
     let master_list =
         credentials.master_list.verify(&credentials.ca).map_err(|error| error.to_string())?;
     if master_list.master(credentials.master).is_none() {
-        return Err("its master list does not include this machine".into());
+        return Err("the master list that it sent does not include this machine".into());
     }
 
     Ok(credentials)

@@ -69,7 +69,10 @@ pub enum BootstrapError {
         found: String,
     },
     /// The directory or a file in it cannot be used.
-    #[error("cannot use the data directory {dir}: {source}")]
+    #[error(
+        "cannot use the data directory {dir}: {source}; fix the cause, or choose another \
+             `data_dir`"
+    )]
     Directory {
         /// The data directory.
         dir: PathBuf,
@@ -80,7 +83,10 @@ pub enum BootstrapError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The root key could not be written.
-    #[error("cannot write the root key to {path}: {cause}; no cluster was created")]
+    #[error(
+        "cannot write the root key to {path}: {cause}; no cluster was created, so fix the \
+             cause and run `saltern-master init` again"
+    )]
     RootKey {
         /// The path of the root key file.
         path: PathBuf,

@@ -118,7 +118,10 @@ pub enum RejoinError {
         failure: ApiError,
     },
     /// A grant contradicts this master's old credentials or master list.
-    #[error("cannot rejoin: {master} sent unusable credentials: {cause}")]
+    #[error(
+        "cannot rejoin: {master} sent unusable credentials: {cause}; check that master with \
+             `saltern doctor`, then try again"
+    )]
     Grant {
         /// The granting master's name and address.
         master: String,

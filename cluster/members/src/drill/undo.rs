@@ -65,7 +65,7 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
                 drill,
                 count = undos.len(),
                 "`saltern drill run` stopped responding during a drill; the masters are undoing \
-                 the drill's changes"
+                 the drill's changes, so no action is needed"
             );
             queue.extend(undos.into_iter().map(|undo| PendingUndo {
                 drill: drill.clone(),
@@ -84,7 +84,7 @@ pub async fn undo_abandoned_changes(drill: Drill, cleanup: Cleanup, stop: Cancel
             }
             Err(reason) => {
                 tracing::warn!(drill = next.drill, undo = %next.undo, cause = reason, "cannot undo a change that an interrupted drill left behind; \
-                                 retrying");
+                                 retrying, but if this repeats, check `saltern cluster status`");
                 next.attempts += 1;
                 queue.push_back(next);
             }

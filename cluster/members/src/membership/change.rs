@@ -203,17 +203,17 @@ impl MemberAdmin<'_> {
 
         if !self.consensus.group().leader_state().voters.contains(&record.id) {
             return refuse(
-                "it is not a voter; promote it with `saltern cluster promote`, or \
-                           choose another master",
+                "that master is not a voter; promote it with `saltern cluster promote`, or choose \
+                 another master",
             );
         }
         if !self.consensus.reachable().contains(&record.id) {
-            return refuse("it is unreachable; start it, or choose another master");
+            return refuse("that master is unreachable; start it, or choose another master");
         }
         if record.state == saltern_wire::master::MasterState::Draining {
             return refuse(
-                "it is draining; run `saltern cluster undrain` for it, or choose \
-                           another master",
+                "that master is draining; run `saltern cluster undrain` for it, or choose another \
+                 master",
             );
         }
 
@@ -303,7 +303,10 @@ impl MemberAdmin<'_> {
         signed.decode_unverified().map_err(|error| {
             ApiError::new(
                 ApiErrorCode::Internal,
-                format!("the stored master list is corrupt: {error}"),
+                format!(
+                    "the stored master list is corrupt: {error}; run `saltern doctor`, and \
+                         please report it"
+                ),
             )
         })
     }
@@ -327,7 +330,8 @@ impl MemberAdmin<'_> {
             // response tells the operator what is still pending.
             Err(MasterListChangeError::Unsigned(error)) => {
                 tracing::warn!(%error, "a change to the master list is committed but not signed yet; the \
-                                 leader will retry");
+                                 leader will retry, and no action is needed while a majority of \
+                                 the masters is reachable");
                 Ok(())
             }
             Err(MasterListChangeError::Refused(CommandError::Conflict(reason))) => {
@@ -450,7 +454,13 @@ pub async fn transfer_own_leadership(
 
 /// Builds the `Conflict` error for a leadership transfer that did not happen.
 fn transfer_error(reason: &str) -> ApiError {
-    ApiError::new(ApiErrorCode::Conflict, format!("cannot transfer leadership: {reason}"))
+    ApiError::new(
+        ApiErrorCode::Conflict,
+        format!(
+            "cannot transfer leadership: {reason}; check `saltern cluster \
+                                 status` and try again"
+        ),
+    )
 }
 
 /// Guards the planned removal of a master against the loss of files. `survey` lists the revisions

@@ -265,7 +265,7 @@ async fn hand_over(consensus: &Consensus) {
             tracing::info!(%successor, "transferring leadership before shutting down");
             if let Err(error) = consensus.group().transfer(successor).await {
                 tracing::warn!(%error, "cannot transfer leadership before shutting down; the other \
-                                 masters will elect a new leader");
+                                 masters will elect a new leader, so no action is needed");
                 return;
             }
 
@@ -276,8 +276,8 @@ async fn hand_over(consensus: &Consensus) {
             };
             if tokio::time::timeout(HAND_OVER_TIMEOUT, handed).await.is_err() {
                 tracing::warn!(
-                    "shutting down before another master has taken over leadership; \
-                                the other masters will elect a new leader"
+                    "shutting down before another master has taken over leadership; the other \
+                     masters will elect a new leader, so no action is needed"
                 );
             }
         }
@@ -285,7 +285,7 @@ async fn hand_over(consensus: &Consensus) {
             tracing::warn!(
                 "no other voter is reachable and up to date, so leadership is not transferred \
                  before shutting down; the other masters will elect a leader if they have a \
-                 quorum"
+                 quorum, so check `saltern cluster status` on one of them"
             )
         }
     }

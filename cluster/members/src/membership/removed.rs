@@ -34,7 +34,7 @@ pub async fn check_removal(credentials: &Credentials, mesh: &Arc<Mesh>) -> Optio
 
     tracing::warn!(
         "this master is not in its stored master list; checking with the other masters whether it \
-         was removed"
+         was removed, and no action is needed until they respond"
     );
     mesh.update_addresses(&stored);
 

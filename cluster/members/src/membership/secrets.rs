@@ -113,8 +113,8 @@ pub(crate) async fn rotate_if_wanted(
     // Store the secret on this master's disk, unless the log has abandoned it meanwhile.
     if !store_if_committed(consensus, credentials, epoch, &secret).await? {
         return Err(format!(
-            "new cluster encryption key number {epoch} was abandoned before it was \
-                            distributed"
+            "new cluster encryption key number {epoch} was abandoned before it was distributed; \
+             the current key stays in use, and no action is needed unless this repeats"
         ));
     }
 
@@ -126,7 +126,8 @@ pub(crate) async fn rotate_if_wanted(
     if held_by < needed {
         return Err(format!(
             "only {held_by} of {} voters have stored the new cluster encryption key, need \
-             {needed}",
+             {needed}; the current key stays in use until they have, so check `saltern cluster \
+             status`",
             voters.len()
         ));
     }
@@ -307,8 +308,8 @@ pub async fn secret_for_peer(
     // was read.
     if master_list(consensus).is_none_or(|master_list| master_list.master(requester).is_none()) {
         return Err(format!(
-            "refused to send the cluster encryption key to master {requester}, \
-                            which is not in the master list"
+            "refused to send the cluster encryption key to master {requester}, which is not in \
+             the master list; if that master was removed, stop it"
         ));
     }
     Ok(secret.map(|secret| (epoch, SecretBytes(secret))))
@@ -351,7 +352,8 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                     }
                     Err(error) => {
                         tracing::warn!(%error, "cannot record on disk which cluster encryption key is current; \
-                                 retrying")
+                                 retrying, but if this repeats, check the disk of the data \
+                                 directory")
                     }
                 }
             }
@@ -411,8 +413,8 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
         if let Err(cause) = store_secret(consensus, credentials, epoch, &secret, None).await {
             tracing::warn!(
                 cause,
-                "cannot store the cluster encryption key that another master \
-                                 sent; retrying"
+                "cannot store the cluster encryption key that another master sent; retrying, but \
+                 if this repeats, check the disk of the data directory"
             );
             return FetchOutcome::Unknown;
         }

@@ -335,7 +335,8 @@ async fn hand_over_if_disk_low(consensus: &Consensus) {
                                  space; see runbook/disk-full.md in the documentation");
     if let Err(error) = consensus.group().transfer(successor.master).await {
         tracing::warn!(%error, "cannot transfer leadership away from this master, which is low on \
-                                disk space; retrying");
+                                disk space; retrying, but free some space now (see \
+                                runbook/disk-full.md in the documentation)");
     }
 
     tokio::time::sleep(HAND_OVER_PAUSE).await;

@@ -165,7 +165,8 @@ async fn move_leader_to_preferred_region(
     };
     tracing::info!(%successor, region = preferred, "transferring leadership to a master in the preferred region");
     if let Err(error) = consensus.group().transfer(successor).await {
-        tracing::warn!(%error, "cannot transfer leadership to the preferred region; retrying later");
+        tracing::warn!(%error, "cannot transfer leadership to the preferred region; retrying \
+                                later, and no action is needed unless this repeats");
     }
 
     tokio::time::sleep(HAND_OVER_PAUSE).await;
@@ -245,7 +246,7 @@ pub async fn wait_for_restart_turn(consensus: &Consensus) -> Profile {
                 tracing::info!(%successor, "transferring leadership before restarting with a new timing profile");
                 if let Err(error) = consensus.group().transfer(successor).await {
                     tracing::warn!(%error, "cannot transfer leadership before restarting with a new timing \
-                                 profile; retrying");
+                                 profile; retrying, and no action is needed unless this repeats");
                 }
                 tokio::time::sleep(HAND_OVER_PAUSE).await;
             }

@@ -204,7 +204,8 @@ impl Coordinator<'_> {
             SigningRound { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
             tracing::warn!(%error, "a master returned an invalid part of a CA signature; retrying \
-                                 with other masters");
+                                 with other masters; if this repeats, check that master with \
+                                 `saltern doctor`");
             *self.failures.entry(*signer).or_default() += 1;
         }
 
@@ -245,8 +246,8 @@ impl Coordinator<'_> {
         let total = holders.shares.len();
         let reasons = errors.join("; ");
         Err(format!(
-            "only {responded} of {total} masters with a share of the key responded, need \
-                     {threshold} ({reasons})"
+            "only {responded} of {total} masters with a share of the CA key responded, need \
+             {threshold} ({reasons}); check `saltern cluster status`"
         ))
     }
 
