@@ -130,7 +130,8 @@ fn log_threads() {
     let threads = match std::fs::read_dir("/proc/self/task") {
         Ok(threads) => threads,
         Err(error) => {
-            tracing::warn!(%error, "cannot list the threads in /proc/self/task");
+            tracing::warn!(%error, "cannot list the threads in /proc/self/task, which SIGUSR1 \
+                                 requested; the process keeps running, and no action is needed");
             return;
         }
     };

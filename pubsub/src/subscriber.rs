@@ -170,8 +170,8 @@ impl Subscriber {
                 master = %self.opener.master(),
                 %error,
                 total,
-                "discarded a broadcast message from the master; no action is needed unless this \
-                 repeats"
+                "discarded a broadcast message from the master; the master resends jobs that this \
+                 minion misses, so no action is needed unless this repeats"
             );
         }
     }

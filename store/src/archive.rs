@@ -207,7 +207,7 @@ impl Import {
     pub fn begin(engine: Arc<dyn Engine>, dir: &Path) -> Result<Self, StoreError> {
         engine.make_dir(dir)?;
         if let Some(name) = engine.list(dir)?.first() {
-            let cause = format!("the directory must be empty, but contains {name}");
+            let cause = format!("the directory to restore into must be empty, but contains {name}");
             return Err(StoreError::Engine {
                 doing: "restoring the cluster state",
                 path: dir.into(),

@@ -118,7 +118,7 @@ impl StorePositions {
         let Self { log_is_empty, purged, applied, snapshot } = *self;
         if log_is_empty && applied > 0 {
             let cause = format!(
-                "it is completely empty, although the cluster state has applied log index \
+                "the log is completely empty, although the cluster state has applied log index \
                  {applied}"
             );
             return Err(StoreError::corrupt("the Raft log", cause));
@@ -131,8 +131,8 @@ impl StorePositions {
                 format!("the newest Raft snapshot is at {snapshot}")
             };
             let cause = format!(
-                "entries are missing: it is at log index {applied} and {newest}, but the Raft log \
-                 begins after index {purged}"
+                "entries are missing: the state is at log index {applied} and {newest}, but the \
+                 Raft log begins after index {purged}"
             );
             return Err(StoreError::corrupt("the cluster state", cause));
         }
@@ -190,7 +190,7 @@ mod tests {
         }
 
         for (gap, expected) in [
-            (positions(true, 0, 7, 0), "it is completely empty"),
+            (positions(true, 0, 7, 0), "the log is completely empty"),
             (positions(false, 10, 9, 0), "no Raft snapshot"),
             (positions(false, 10, 0, 9), "Raft snapshot is at 9"),
         ] {

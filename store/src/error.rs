@@ -102,8 +102,8 @@ pub enum StoreError {
     },
     /// A log entry's index does not directly follow that of the previous entry.
     #[error(
-        "Raft log entry {found} does not directly follow entry {last}; this is a bug or \
-             corrupt data"
+        "Raft log entry {found} does not directly follow entry {last}; this is a bug or corrupt \
+         data, please report it"
     )]
     Order {
         /// The index of the previous entry.

@@ -24,15 +24,15 @@ pub(crate) fn seal(body: &[u8]) -> Vec<u8> {
 /// version.
 pub(crate) fn open(bytes: &[u8]) -> Result<&[u8], String> {
     let Some((&[version, a, b, c, d], body)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-        return Err(format!("it is shorter than its header (length: {})", bytes.len()));
+        return Err(format!("the record is shorter than its header (length: {})", bytes.len()));
     };
     if u32::from_be_bytes([a, b, c, d]) != checksum(version, body) {
-        return Err("its checksum does not match its content".into());
+        return Err("the record's checksum does not match its content".into());
     }
     if version != VERSION {
         return Err(format!(
-            "it has format version {version}, but this version of Saltern reads \
-                            only version {VERSION}"
+            "the record has format version {version}, but this version of Saltern reads only \
+             version {VERSION}"
         ));
     }
     Ok(body)

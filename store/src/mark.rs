@@ -139,7 +139,11 @@ impl MarkRow {
     /// with a description if the slot is damaged.
     pub(crate) fn open(slot: &[u8]) -> Result<Self, String> {
         if slot.len() != SLOT_BYTES {
-            return Err(format!("it has {} bytes instead of {SLOT_BYTES}", slot.len()));
+            return Err(format!(
+                "this copy of the Raft log's sync record has {} bytes instead of \
+                                {SLOT_BYTES}",
+                slot.len()
+            ));
         }
 
         let body = frame::open(slot)?;

@@ -152,7 +152,8 @@ impl KnownSecrets {
             tracing::warn!(
                 path = %path.display(),
                 "cannot decrypt the saved secrets with this minion's key; secrets from earlier \
-                 jobs are no longer masked in job output"
+                 jobs are no longer masked in job output, so check that output before you share \
+                 it"
             );
             Vec::new()
         })

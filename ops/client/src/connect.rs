@@ -269,8 +269,8 @@ fn build_http_request(
     if let Some(authorization) = authorization {
         let mut value = HeaderValue::try_from(authorization).map_err(|error| {
             AttemptError::Malformed(format!(
-                "the API token contains characters that are invalid in an HTTP \
-                                 header: {error}"
+                "the API token contains characters that are invalid in an HTTP header: {error}; \
+                 check that the token was copied correctly"
             ))
         })?;
         value.set_sensitive(true);

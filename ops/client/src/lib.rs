@@ -384,7 +384,10 @@ impl Client {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Refused {
             failure: ApiError::new(
                 ApiErrorCode::Invalid,
-                format!("cannot encode the request as JSON: {error}"),
+                format!(
+                    "cannot encode the request as JSON: {error}; this is a bug, please report \
+                         it"
+                ),
             ),
         })?;
 
@@ -561,7 +564,7 @@ impl Client {
                 Some((index, Err(error))) => tried.push((self.servers[index].to_string(), error)),
                 None if untried.is_empty() => {
                     // Give up on the silent servers, which may have received the request.
-                    let cause = "timed out waiting for a response".to_owned();
+                    let cause = "timed out waiting for a response from the master".to_owned();
                     tried.push((
                         "others".into(),
                         AttemptError::Unreachable {

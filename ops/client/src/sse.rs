@@ -33,7 +33,10 @@ pub enum EventsError {
     #[error("the event stream from the master was interrupted: {0}")]
     Broken(String),
     /// An event is larger than [`EVENT_BYTES_MAX`].
-    #[error("an event from the master exceeds the limit of {EVENT_BYTES_MAX} bytes")]
+    #[error(
+        "an event from the master exceeds the limit of {EVENT_BYTES_MAX} bytes, so the event \
+             stream cannot be read any further"
+    )]
     Large,
 }
 

@@ -57,7 +57,7 @@ impl Trust<'_> {
         }
 
         if fingerprints.is_empty() {
-            Err(file_error("it contains no certificate with an ed25519 key".into()))
+            Err(file_error("the file contains no certificate with an ed25519 key".into()))
         } else {
             Ok(fingerprints)
         }
@@ -79,7 +79,7 @@ pub enum TrustError {
         cause: String,
     },
     /// rustls rejected the configuration.
-    #[error("cannot set up TLS: {0}")]
+    #[error("cannot set up TLS: {0}; this is a bug, please report it")]
     Tls(#[from] Error),
 }
 
@@ -121,7 +121,11 @@ fn read_root_store(path: &Path) -> Result<RootCertStore, TrustError> {
         let certificate = certificate.map_err(|error| file_error(error.to_string()))?;
         roots.add(certificate).map_err(|error| file_error(error.to_string()))?;
     }
-    if roots.is_empty() { Err(file_error("it contains no certificate".into())) } else { Ok(roots) }
+    if roots.is_empty() {
+        Err(file_error("the file contains no certificate".into()))
+    } else {
+        Ok(roots)
+    }
 }
 
 /// A clock for certificate validation that always returns 2030-01-01, which is within the validity

@@ -309,7 +309,8 @@ impl StepExecutor {
                     .await
             {
                 return Err(step_error(format!(
-                    "the cluster is unhealthy after the restart of {master_name}: {problem}"
+                    "the cluster is unhealthy after the restart of {master_name}: {problem}; no \
+                     further master is restarted, check `saltern cluster status`"
                 )));
             }
         }

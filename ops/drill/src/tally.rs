@@ -151,8 +151,16 @@ async fn run_on_minion(
         Some(returned) if returned.success => {
             Ok(returned.value.as_str().unwrap_or_default().to_owned())
         }
-        Some(returned) => Err(format!("the command failed with {}", returned.value)),
-        None => Err("the minion did not return a result".into()),
+        Some(returned) => Err(format!(
+            "cannot read the minion's record of the drill's test jobs: the \
+                                 command failed with {}",
+            returned.value
+        )),
+        None => {
+            Err("cannot read the minion's record of the drill's test jobs: the minion did not \
+                     return a result"
+                .into())
+        }
     }
 }
 

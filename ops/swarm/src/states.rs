@@ -45,7 +45,9 @@ impl RootedStateRunner {
         else {
             return modules::outcome(
                 &work.function,
-                Err(FunctionError::Failed("the minion is stopping".into())),
+                Err(FunctionError::Failed(
+                    "the minion is stopping, so this job was not run".into(),
+                )),
                 0,
             );
         };

@@ -78,7 +78,10 @@ pub enum TextValueError {
     NotBoolean(String),
 
     /// An attempt to set a list or mapping, which only a configuration file can do.
-    #[error("this key can only be set in a configuration file")]
+    #[error(
+        "this key can only be set in a configuration file, because its value is a list or a \
+             mapping; move it there"
+    )]
     FileOnly,
 
     /// A value that has the right type, but that the setting does not accept.

@@ -75,7 +75,10 @@ pub enum SessionError {
     },
     /// The message exceeds the size limit of a session. If this happens on sending, nothing was
     /// sent.
-    #[error("a message of {len} bytes in the session with {peer} exceeds the limit of {max} bytes")]
+    #[error(
+        "a message of {len} bytes in the session with {peer} exceeds the limit of {max} \
+             bytes, so it was not delivered"
+    )]
     Large {
         /// The peer's address.
         peer: String,
@@ -87,8 +90,8 @@ pub enum SessionError {
     /// An earlier send was cancelled or failed partway through a message, so no further message can
     /// be sent.
     #[error(
-        "the session with {peer} is no longer usable because an earlier message was only \
-             partly sent"
+        "the session with {peer} is no longer usable because an earlier message was only partly \
+         sent; the minion reconnects by itself"
     )]
     SendInterrupted {
         /// The peer's address.
@@ -260,8 +263,9 @@ impl<T: Encoded> MessageReceiver<T> {
     /// was its last chunk, and `None` if more chunks follow.
     fn handle_chunk(&mut self, plaintext: &[u8]) -> Result<Option<T>, SessionError> {
         let malformed = |cause| SessionError::Chunks { peer: self.peer.clone(), cause };
-        let (flag, chunk) =
-            plaintext.split_first().ok_or_else(|| malformed("a chunk has no continuation flag"))?;
+        let (flag, chunk) = plaintext
+            .split_first()
+            .ok_or_else(|| malformed("a chunk of the message has no continuation flag"))?;
         let len = self.partial_message.len() + chunk.len();
         let max = SESSION_MESSAGE_BYTES_MAX;
         if len > max {
@@ -270,14 +274,18 @@ impl<T: Encoded> MessageReceiver<T> {
 
         match *flag {
             MORE if chunk.is_empty() => {
-                return Err(malformed("a chunk other than the last is empty"));
+                return Err(malformed("a chunk of the message other than the last is empty"));
             }
             MORE => {
                 self.partial_message.extend_from_slice(chunk);
                 return Ok(None);
             }
             LAST => {}
-            _ => return Err(malformed("a chunk's continuation flag is neither 0 nor 1")),
+            _ => {
+                return Err(malformed(
+                    "the continuation flag of a chunk of the message is neither 0 nor 1",
+                ));
+            }
         }
 
         // A message that fits in one chunk is decoded without copying it.

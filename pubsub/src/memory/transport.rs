@@ -220,9 +220,9 @@ impl Fanout for MemoryFanout {
         for pipe in self.subscriber_pipes() {
             match pipe.try_send(frame.clone()) {
                 TrySendOutcome::Queued | TrySendOutcome::Closed(_) => {}
-                TrySendOutcome::Full(_) => {
-                    pipe.reset("the subscriber read too slowly and its queue filled up")
-                }
+                TrySendOutcome::Full(_) => pipe.reset(
+                    "the minion read the master's broadcasts too slowly and its queue filled up",
+                ),
             }
         }
     }

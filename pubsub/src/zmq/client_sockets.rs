@@ -143,7 +143,8 @@ async fn receive_loop(
             Ok(message) => close_guard.inboxes.deliver(&message.into_vec()),
             Err(error) => {
                 tracing::error!(%error, "cannot receive from an internal ZeroMQ socket; closing the \
-                                 connections to masters that use it");
+                                 connections to masters that use it and reconnecting, so no \
+                                 action is needed unless this repeats");
                 return;
             }
         }

@@ -262,7 +262,7 @@ async fn route(
             _ => tracing::error!(
                 frames = frames.len(),
                 "ignoring a malformed message from the internal ZeroMQ session socket; this is a \
-                 bug"
+                 bug, please report it"
             ),
         }
     }

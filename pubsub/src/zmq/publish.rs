@@ -173,7 +173,7 @@ impl Fanout for ZmqFanout {
             tracing::error!(
                 bytes = len,
                 "cannot broadcast a message to minions: its size must be 1 to \
-                 {FANOUT_FRAME_BYTES_MAX} bytes; this is a bug"
+                 {FANOUT_FRAME_BYTES_MAX} bytes; this is a bug, please report it"
             );
             return;
         }
@@ -185,8 +185,9 @@ impl Fanout for ZmqFanout {
             increment(&self.hub.violation_log.counters.unpublished);
             tracing::error!(
                 bytes = len,
-                "dropped a broadcast message to minions because the send queue is \
-                                 full; check the load on this master"
+                "dropped a broadcast message to minions because the send queue is full; jobs are \
+                 resent to minions that miss them, but check the load on this master if this \
+                 repeats"
             );
         }
     }
@@ -223,7 +224,10 @@ impl Drop for ZmqFanout {
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
         {
-            tracing::error!("the thread that broadcasts jobs to minions panicked; this is a bug");
+            tracing::error!(
+                "the thread that broadcasts jobs to minions panicked; this is a bug, \
+                             please report it"
+            );
         }
     }
 }
@@ -340,7 +344,7 @@ async fn run_pub_reader(hub: &FanoutHub) {
         tracing::error!(
             %error,
             "lost the connection to the internal socket that broadcasts jobs; disconnecting all \
-             subscribed minions and reconnecting"
+             subscribed minions and reconnecting, so no action is needed unless this repeats"
         );
         tokio::time::sleep(RECONNECT_AFTER).await;
     }

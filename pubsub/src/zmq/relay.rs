@@ -114,8 +114,8 @@ impl LinkState {
     pub(super) async fn reserve_outbound(&self, len: usize) -> Result<(), TransportError> {
         if len > NOISE_MESSAGE_BYTES_MAX {
             let cause = format!(
-                "a message of {len} bytes exceeds the limit of \
-                                 {NOISE_MESSAGE_BYTES_MAX} bytes"
+                "a message of {len} bytes exceeds the limit of {NOISE_MESSAGE_BYTES_MAX} bytes, \
+                 so it was not sent"
             );
             return Err(TransportError::Protocol { peer: self.peer.clone(), cause });
         }

@@ -99,21 +99,24 @@ pub(super) enum DisconnectReason {
     Stream(StreamError),
     #[error("the peer did not finish the handshake within {0} ms")]
     TimedOut(u128),
-    #[error("too many connections are unauthenticated, and this was one of the oldest")]
+    #[error(
+        "the master closed this connection because too many connections are unauthenticated, \
+             and this was one of the oldest"
+    )]
     TooManyUnauthenticated,
     #[error("the one-time subscription token is unknown or already used")]
     BadCapability,
     #[error("the one-time subscription token is for another master, or was withdrawn")]
     Misrouted,
-    #[error("the subscription was revoked")]
+    #[error("the minion's subscription to broadcasts was revoked")]
     Revoked,
-    #[error("the subscriber read too slowly and its queue filled up")]
+    #[error("the minion read the master's broadcasts too slowly and its queue filled up")]
     Evicted,
-    #[error("the subscriber missed a broadcast message")]
+    #[error("the subscribed minion missed a broadcast message")]
     FrameLost,
     #[error("local error: {0}")]
     Failed(StreamError),
-    #[error("this process closed the connection")]
+    #[error("this process closed the connection on purpose")]
     Dropped,
 }
 

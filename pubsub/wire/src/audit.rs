@@ -133,7 +133,8 @@ pub enum ChainError {
     /// An entry is missing.
     #[error(
         "the audit log has a gap: entry {after} is followed by entry {found}, so entries were \
-         removed; the log is corrupt or was tampered with"
+         removed; the log is corrupt or was tampered with; run `saltern audit --verify` on \
+         another master to compare"
     )]
     Gap {
         /// The number of the last entry before the gap.
@@ -144,7 +145,8 @@ pub enum ChainError {
     /// An entry does not contain the hash of its predecessor, so one of the two was modified.
     #[error(
         "the audit log's hash chain is broken at entry {number}: that entry or the previous one \
-         was modified; the log is corrupt or was tampered with"
+         was modified; the log is corrupt or was tampered with; run `saltern audit --verify` on \
+         another master to compare"
     )]
     Broken {
         /// The number of the later of the two entries.
@@ -153,7 +155,8 @@ pub enum ChainError {
     /// The newest entry does not have the number and hash recorded in the [`AuditHead`].
     #[error(
         "the audit log's last entry ({found}) does not match the recorded last entry ({last}) and \
-         its hash; the log was truncated or tampered with"
+         its hash; the log was truncated or tampered with; run `saltern audit --verify` on \
+         another master to compare"
     )]
     Head {
         /// The number of the last entry that was verified, or 0 if there was none.

@@ -23,7 +23,7 @@ pub trait Encoded: Serialize + DeserializeOwned {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input is shorter than the two-byte header.
-    #[error("corrupt data: the record is shorter than its header")]
+    #[error("corrupt data: a stored or received record is shorter than its header")]
     Short,
     /// The record has a newer format version than this build can read.
     #[error(
@@ -53,7 +53,7 @@ pub enum CodecError {
         cause: String,
     },
     /// The input is longer than the limit passed to [`decode_bounded`].
-    #[error("a record of {len} bytes exceeds the limit of {max} bytes")]
+    #[error("a record of {len} bytes exceeds the limit of {max} bytes, so it was not decoded")]
     Large {
         /// The length of the input, in bytes.
         len: usize,

@@ -448,8 +448,8 @@ impl<E: LogEntry> Log<E> {
     pub fn save_vote(&self, vote: Vec<u8>, done: WriteCallback) {
         if vote.len() > mark::VALUE_BYTES_MAX {
             let cause = format!(
-                "cannot save a Raft vote of {} bytes: it exceeds the size limit, \
-                                 which is a bug",
+                "cannot save a Raft vote of {} bytes: it exceeds the size limit, which is a bug; \
+                 please report it",
                 vote.len()
             );
             done(Err(io::Error::new(io::ErrorKind::InvalidInput, cause)));

@@ -248,7 +248,10 @@ impl<E: LogEntry> Drop for Writer<E> {
         // The last handle may be dropped inside a callback, on the writer thread itself. That
         // thread cannot join itself, and exits on its own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-            tracing::error!("the thread that writes the Raft log panicked; this is a bug");
+            tracing::error!(
+                "the thread that writes the Raft log panicked; this is a bug, please \
+                             report it"
+            );
         }
     }
 }

@@ -78,7 +78,8 @@ impl Manifest {
         let refuse = |cause: String| StoreError::Snapshot { id: String::new(), cause };
         if bytes.len() > MANIFEST_BYTES_MAX {
             return Err(refuse(format!(
-                "its manifest has {} bytes, which exceeds the limit of {MANIFEST_BYTES_MAX}",
+                "the snapshot's manifest has {} bytes, which exceeds the limit of \
+                 {MANIFEST_BYTES_MAX}",
                 bytes.len()
             )));
         }
@@ -105,12 +106,12 @@ impl Manifest {
         let refuse =
             |cause: String| StoreError::Snapshot { id: self.id.chars().take(80).collect(), cause };
         if self.id != self.derive_id() {
-            return Err(refuse("its id does not match its manifest".into()));
+            return Err(refuse("the snapshot's id does not match its manifest".into()));
         }
 
         if self.files.is_empty() || self.files.len() > FILES_MAX {
             return Err(refuse(format!(
-                "its manifest lists {} files, but must list 1 to {FILES_MAX}",
+                "the snapshot's manifest lists {} files, but must list 1 to {FILES_MAX}",
                 self.files.len()
             )));
         }
@@ -126,14 +127,14 @@ impl Manifest {
                 || !name.bytes().all(is_allowed)
             {
                 return Err(refuse(format!(
-                    "its manifest contains the invalid file name {name:?}"
+                    "the snapshot's manifest contains the invalid file name {name:?}"
                 )));
             }
         }
 
         let names: BTreeSet<_> = self.files.iter().map(|file| &file.name).collect();
         if names.len() < self.files.len() {
-            return Err(refuse("its manifest lists a file twice".into()));
+            return Err(refuse("the snapshot's manifest lists a file twice".into()));
         }
 
         Ok(())
@@ -202,7 +203,7 @@ mod tests {
 
         let renamed = Manifest { id: "../../etc".into(), ..manifest("CURRENT") };
         let refused = Manifest::decode(&renamed.encode()).expect_err("renamed").to_string();
-        assert!(refused.contains("its id does not match its manifest"), "{refused}");
+        assert!(refused.contains("the snapshot's id does not match its manifest"), "{refused}");
 
         let mut corrupted = manifest("CURRENT").encode();
         corrupted[20] ^= 1;
@@ -219,9 +220,12 @@ mod tests {
 
         let duplicated = encode_with_files([one.files.clone(), one.files.clone()].concat());
         for (bytes, expected_message) in [
-            (encode_with_files(Vec::new()), "its manifest lists 0 files, but must list 1 to"),
-            (duplicated, "its manifest lists a file twice"),
-            (vec![0; MANIFEST_BYTES_MAX + 1], "its manifest has "),
+            (
+                encode_with_files(Vec::new()),
+                "the snapshot's manifest lists 0 files, but must list 1 to",
+            ),
+            (duplicated, "the snapshot's manifest lists a file twice"),
+            (vec![0; MANIFEST_BYTES_MAX + 1], "the snapshot's manifest has "),
         ] {
             let refused = Manifest::decode(&bytes).expect_err(expected_message).to_string();
             assert!(refused.contains(expected_message), "{refused}");

@@ -259,10 +259,11 @@ impl Snapshots {
             self.shared.retained.lock().iter().find(|snapshot| snapshot.manifest.id == id).cloned();
         let refuse = |cause: String| StoreError::Snapshot { id: id.into(), cause };
 
-        let snapshot =
-            snapshot.ok_or_else(|| refuse("it was replaced by a newer snapshot".into()))?;
+        let snapshot = snapshot.ok_or_else(|| {
+            refuse("this snapshot was replaced by a newer snapshot; no action is needed".into())
+        })?;
         let entry = snapshot.manifest.files.iter().find(|entry| entry.name == file);
-        let entry = entry.ok_or_else(|| refuse(format!("it has no file {file:?}")))?;
+        let entry = entry.ok_or_else(|| refuse(format!("the snapshot has no file {file:?}")))?;
         if offset == 0 {
             // Verify the file once per receiver, so that a file that has become corrupt is not
             // sent. The receiver would reject it and request it again.
@@ -292,7 +293,7 @@ impl Snapshots {
         if !self.shared.retained.lock().contains(snapshot) {
             return Err(StoreError::Snapshot {
                 id: id.clone(),
-                cause: "it was replaced by a newer snapshot".into(),
+                cause: "this snapshot was replaced by a newer snapshot; no action is needed".into(),
             });
         }
 
@@ -423,7 +424,8 @@ pub(crate) fn id_of(name: &str) -> Option<&str> {
 fn load(engine: &dyn Engine, dir: &Path, id: &str, name: &str) -> Result<Manifest, StoreError> {
     let manifest = manifest::load(engine, &dir.join(name))?;
     if manifest.id != id {
-        let cause = format!("its manifest belongs to snapshot {}", manifest.id);
+        let cause =
+            format!("the manifest in the snapshot's directory belongs to snapshot {}", manifest.id);
         return Err(StoreError::corrupt(format!("Raft snapshot {id}"), cause));
     }
     Ok(manifest)

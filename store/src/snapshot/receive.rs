@@ -83,7 +83,8 @@ impl IncomingSnapshot {
     /// an I/O error.
     pub fn write_chunk(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let entry = self.manifest.files.iter().find(|entry| entry.name == file);
-        let entry = entry.ok_or_else(|| self.snapshot_error(format!("it has no file {file:?}")))?;
+        let entry = entry
+            .ok_or_else(|| self.snapshot_error(format!("the snapshot has no file {file:?}")))?;
         let path = self.dir.join(&entry.name);
 
         // Lock the files, because a late chunk from an abandoned transfer may arrive at the same
@@ -119,7 +120,7 @@ impl IncomingSnapshot {
     pub fn finish(&self) -> Result<Snapshot, StoreError> {
         if let Some(piece) = self.missing()?.first() {
             return Err(self.snapshot_error(format!(
-                "the transfer is incomplete: {} bytes of {} are missing",
+                "the snapshot's transfer is incomplete: {} bytes of {} are missing",
                 piece.len, piece.file
             )));
         }

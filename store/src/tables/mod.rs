@@ -362,8 +362,8 @@ impl Tables {
         let actual = next.position();
         if actual != *expected {
             let reason = format!(
-                "it is at log index {} with checksum {:02x?}, but its manifest lists index {} \
-                 with checksum {:02x?}",
+                "the snapshot's data is at log index {} with checksum {:02x?}, but its manifest \
+                 lists index {} with checksum {:02x?}",
                 actual.applied, actual.chain, expected.applied, expected.chain
             );
             let error = StoreError::corrupt("the Raft snapshot to be installed", reason);

@@ -93,7 +93,7 @@ async fn a_command_is_rejected_if_the_master_has_a_different_ca() -> anyhow::Res
     shell.check_output(
         "saltern --ca-file /dev/null key list 2>&1",
         64,
-        &["it contains no certificate with an ed25519 key"],
+        &["the file contains no certificate with an ed25519 key"],
     )?;
     Ok(())
 }

@@ -140,8 +140,8 @@ impl Engine {
                 .push(needs_bridge(format!("the state function '{name}' of {location}"))),
             (None, None) if DAEMON_STATE_MODULES.contains(&state.module.as_str()) => {
                 problems.fatal.push(refuse(format!(
-                    "the state function '{name}' is not supported, because it needs \
-                                 Salt's own daemons"
+                    "the state function '{name}' is not supported, because it needs Salt's own \
+                     daemons; remove that state from the SLS file"
                 )));
             }
             (None, None) => {
@@ -191,7 +191,8 @@ impl Engine {
             for name in names.iter().filter(|name| !self.runs_built_in(custom_python, name)) {
                 if needs_daemons(name) {
                     problems.fatal.push(refuse(format!(
-                        "the execution function '{name}' is not available to states"
+                        "the execution function '{name}' is not available to states, because it \
+                         needs Salt's own daemons; remove the call from the SLS file"
                     )));
                 } else {
                     errors.push(needs_bridge(format!("the execution function '{name}'")));

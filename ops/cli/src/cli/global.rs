@@ -238,10 +238,10 @@ fn read_token_file(path: &Path) -> Result<Token, CliError> {
     let length = std::fs::metadata(path).map_err(|error| usage_error(&error))?.len();
     if length > TOKEN_BYTES_MAX {
         return Err(usage_error(&format!(
-            "its size of {length} bytes exceeds the limit of {TOKEN_BYTES_MAX}"
+            "the token file's size of {length} bytes exceeds the limit of {TOKEN_BYTES_MAX}"
         )));
     }
 
     let text = std::fs::read_to_string(path).map_err(|error| usage_error(&error))?;
-    Token::new(&text).ok_or_else(|| usage_error(&"no valid token found"))
+    Token::new(&text).ok_or_else(|| usage_error(&"no valid token found in the file"))
 }

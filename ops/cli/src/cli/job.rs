@@ -153,8 +153,8 @@ async fn explain(
         && let Some(coverage) = view.coverage.filter(|coverage| !coverage.is_complete())
     {
         session.screen.note(&format!(
-            "Connection status is based on {coverage} only, so it may be \
-                                 incomplete."
+            "Connection status is based on {coverage} only, so it may be incomplete; run `saltern \
+             cluster status` to see which masters are unreachable."
         ))?;
     }
 

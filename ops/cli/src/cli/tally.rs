@@ -156,7 +156,7 @@ impl Tally {
     /// no master gave a reason.
     pub fn missing(&self) -> Vec<MissingMinion> {
         let with_reason = |minion: MinionId| {
-            let reason = "the master gave no reason".to_owned();
+            let reason = "the master gave no reason why this minion has not returned".to_owned();
             self.missing.get(&minion).cloned().unwrap_or(MissingMinion::new(
                 minion,
                 Progress::Waiting,

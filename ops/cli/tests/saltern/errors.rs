@@ -51,7 +51,7 @@ async fn invalid_options_exit_with_64_and_explain_the_fix() {
     saltern(&[&https[..], &["--token-file", &empty, "key", "list"]].concat())
         .await
         .assert_code_and_stdout(64, "")
-        .assert_stderr_contains("no valid token found; it must contain only a token");
+        .assert_stderr_contains("no valid token found in the file; it must contain only a token");
     saltern_with_env(&[("SALTERN_TOKEN", "two words")], &[&https[..], &["key", "list"]].concat())
         .await
         .assert_code_and_stdout(64, "")

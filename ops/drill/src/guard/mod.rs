@@ -20,7 +20,7 @@ pub enum AbortReason {
     /// Too many of the drill's test writes and reads kept failing after the faults were undone.
     #[error(
         "{percent}% of the drill's test operations failed over {seconds} s although no fault was \
-         active (the limit is {most}%)"
+         active (the limit is {most}%); check the cluster with `saltern doctor`"
     )]
     Errors {
         /// The percentage of operations that failed.
@@ -33,7 +33,7 @@ pub enum AbortReason {
     /// No write was acknowledged for more than twice the longest pause that the scenario allows.
     #[error(
         "no write was acknowledged for {gap_ms} ms, which is more than twice the scenario's \
-         objective of {objective_ms} ms"
+         objective of {objective_ms} ms; check `saltern cluster status`"
     )]
     WriteGap {
         /// The time since the last acknowledged write, in milliseconds.
@@ -45,7 +45,7 @@ pub enum AbortReason {
     /// not cause.
     #[error(
         "too few voters are healthy: {healthy} of {voters}, and a majority is {majority} \
-         (unhealthy: {})",
+         (unhealthy: {}); check those masters before you repeat the drill",
         missing.join(", ")
     )]
     Quorum {
@@ -61,7 +61,7 @@ pub enum AbortReason {
     /// Two masters have different replicated state at the same log index.
     #[error(
         "masters {one} and {other} have different cluster state at log index {entry}, which \
-             indicates a bug or corrupt data"
+         indicates a bug or corrupt data; run `saltern doctor`, and please report it"
     )]
     StateMismatch {
         /// The master whose state hash was seen first.
@@ -77,7 +77,8 @@ pub enum AbortReason {
     /// A master's disk has too little free space.
     #[error(
         "master {master} is low on disk space: its free space is {percent}% of the configured \
-             reserve, and the scenario requires {least}%"
+         reserve (disk_reserve_mib, the space to keep free), and the scenario requires {least}%; \
+         free some space before you repeat the drill"
     )]
     LowDiskSpace {
         /// The master whose disk is low on space.
@@ -89,13 +90,19 @@ pub enum AbortReason {
         least: u64,
     },
     /// A fault or change could not be undone. The string describes which.
-    #[error("cannot confirm that the drill's changes were undone: {0}")]
+    #[error(
+        "cannot confirm that the drill's changes were undone: {0}; check the cluster with \
+             `saltern doctor`"
+    )]
     Undo(String),
     /// A step of the scenario could not be performed. The string names the step and the error.
-    #[error("a step of the scenario failed: {0}")]
+    #[error("a step of the drill scenario failed: {0}")]
     Action(String),
     /// The cluster was unhealthy before any fault was injected. The string describes the problem.
-    #[error("the cluster was unhealthy before any fault was injected: {0}")]
+    #[error(
+        "the cluster was unhealthy before any fault was injected: {0}; fix this, then repeat \
+             the drill"
+    )]
     Steady(String),
     /// The operator interrupted the drill.
     #[error("the operator interrupted the drill")]

@@ -262,7 +262,7 @@ fn abort_reasons_have_messages_with_their_figures() {
             AbortReason::Undo("m2 is silent".into()),
             "cannot confirm that the drill's changes were undone: m2 is silent",
         ),
-        (AbortReason::Action("x".into()), "a step of the scenario failed: x"),
+        (AbortReason::Action("x".into()), "a step of the drill scenario failed: x"),
         (
             AbortReason::Steady("m2 is silent".into()),
             "the cluster was unhealthy before any fault was injected: m2 is silent",

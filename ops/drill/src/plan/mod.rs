@@ -422,8 +422,8 @@ fn resolve_target(action: &Action, cluster: &ClusterFacts) -> Result<Vec<String>
                 .min_by_key(|(_, count)| *count);
             let Some((region, _)) = smallest else {
                 return Err("the scenario needs masters in at least two regions, but all are in \
-                            one"
-                .into());
+                            one; choose another drill scenario"
+                    .into());
             };
 
             names_where(&|master| master.region == region)

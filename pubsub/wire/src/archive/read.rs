@@ -353,8 +353,8 @@ impl Reader {
 
         if (certificate.cluster, certificate.master) != (head.cluster, head.by) {
             return Err(seal_error(format!(
-                "it was made by master {} of cluster {}, which is not the master that wrote the \
-                 backup",
+                "the signature was made by master {} of cluster {}, which is not the master that \
+                 wrote the backup",
                 certificate.master, certificate.cluster
             )));
         }
@@ -368,7 +368,7 @@ impl Reader {
             || seal.rows != end.rows
             || seal.counts != end.counts
         {
-            return Err(seal_error("it was made for another backup".into()));
+            return Err(seal_error("the signature was made for another backup".into()));
         }
 
         let written_by = certificate.name.clone();

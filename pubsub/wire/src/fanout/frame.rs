@@ -53,15 +53,18 @@ const PREVIOUS_KEY_ACCEPTED: Duration = Duration::from_secs(30);
 pub enum SealError {
     /// The key has already encrypted [`FRAMES_PER_KEY_MAX`] frames and must be replaced.
     #[error(
-        "broadcast key {epoch} has reached its limit of {FRAMES_PER_KEY_MAX} messages and \
-             must be replaced"
+        "broadcast key {epoch} has reached its limit of {FRAMES_PER_KEY_MAX} messages and must be \
+         replaced; the master replaces it automatically"
     )]
     Exhausted {
         /// The key's epoch.
         epoch: u32,
     },
     /// The frame would be too long to send.
-    #[error("a broadcast message of {len} bytes exceeds the limit of {max} bytes")]
+    #[error(
+        "a broadcast message of {len} bytes exceeds the limit of {max} bytes, so the master \
+             did not broadcast it"
+    )]
     TooLarge {
         /// The length that the frame would have, in bytes.
         len: usize,
@@ -222,7 +225,10 @@ pub enum OpenError {
         len: usize,
     },
     /// The frame exceeds the size limit.
-    #[error("a broadcast message of {len} bytes exceeds the limit of {max} bytes")]
+    #[error(
+        "a broadcast message of {len} bytes exceeds the limit of {max} bytes, so this minion \
+             discarded it; the master resends missed jobs"
+    )]
     TooLarge {
         /// The length of the frame, in bytes.
         len: usize,
@@ -241,7 +247,7 @@ pub enum OpenError {
     /// The frame names a different master than the one that the minion subscribed to.
     #[error(
         "the broadcast message is from master {found}, but this minion subscribed to master \
-             {expected}"
+         {expected}, so it was discarded"
     )]
     WrongMaster {
         /// The master named in the frame's header.
@@ -250,7 +256,10 @@ pub enum OpenError {
         expected: MasterId,
     },
     /// The frame's signature was not made by the master.
-    #[error("the broadcast message was not signed by master {master}; it is corrupt or forged")]
+    #[error(
+        "the broadcast message was not signed by master {master}; it is corrupt or forged, \
+             and was discarded"
+    )]
     Forged {
         /// The master that should have signed.
         master: MasterId,
@@ -259,7 +268,7 @@ pub enum OpenError {
     /// arrived yet (`epoch > newest`) or has expired.
     #[error(
         "the broadcast message is encrypted with key {epoch}, which this minion does not have \
-             (its newest is key {newest})"
+         (its newest is key {newest}), so it was discarded"
     )]
     UnknownEpoch {
         /// The frame's epoch.
@@ -269,8 +278,8 @@ pub enum OpenError {
     },
     /// The frame was already received, or is older than a frame that was.
     #[error(
-        "broadcast message {counter} is a duplicate or out of order; expected message \
-             {expected}"
+        "broadcast message {counter} is a duplicate or out of order, and was discarded; expected \
+         message {expected}"
     )]
     Replayed {
         /// The frame's counter.
@@ -279,7 +288,7 @@ pub enum OpenError {
         expected: u64,
     },
     /// The frame's body does not decrypt under the key of its epoch.
-    #[error("cannot decrypt the broadcast message with key {epoch}")]
+    #[error("cannot decrypt the broadcast message with key {epoch}, so it was discarded")]
     DecryptionFailed {
         /// The frame's epoch.
         epoch: u32,

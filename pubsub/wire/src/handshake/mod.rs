@@ -74,7 +74,10 @@ pub enum HandshakeError {
         found: Fingerprint,
     },
     /// The master's certificate was not issued by the CA that the master presented.
-    #[error("the master's certificate was not issued by the cluster CA: {0}")]
+    #[error(
+        "the master's certificate was not issued by the cluster CA: {0}; that master may be \
+             an impostor, so check `master` in the minion's configuration"
+    )]
     NotCertified(SignatureError),
     /// The master has the right CA, but belongs to another cluster.
     #[error(
@@ -100,7 +103,10 @@ pub enum HandshakeError {
         found: u64,
     },
     /// The peer's handshake signature was not made by the identity key that it claimed.
-    #[error("the {role} did not prove that it owns the key {claimed}; it may be an impostor")]
+    #[error(
+        "the {role} did not prove that it owns the key {claimed}; it may be an impostor, so \
+             the connection was refused"
+    )]
     Forged {
         /// The peer's role, `master` or `minion`.
         role: &'static str,

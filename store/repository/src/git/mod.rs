@@ -191,8 +191,8 @@ impl GitRepository {
         let printed = String::from_utf8_lossy(&printed);
         printed.trim().parse().map_err(|_| {
             RepositoryError::Io(format!(
-                "cannot measure the size of git objects: git printed {printed:?} \
-                                 instead of a number"
+                "cannot measure the size of git objects: git printed {printed:?} instead of a \
+                 number; check the git installation on this master"
             ))
         })
     }
@@ -258,7 +258,10 @@ impl GitRepository {
         let mut git = Git::new(&self.path, &["index-pack", "--stdin", "--fix-thin"], limits);
         git.command.args(options).arg(&pack);
         run(git, feed, &mut stdout, |reason| {
-            RepositoryError::Refused(format!("git rejected the received objects: {reason}"))
+            RepositoryError::Refused(format!(
+                "git rejected the received objects: {reason}; run `git fsck` in \
+                                 the repository that they came from"
+            ))
         })?;
         let name: ObjectId = String::from_utf8_lossy(&stdout)
             .split_whitespace()

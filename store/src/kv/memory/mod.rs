@@ -159,7 +159,7 @@ fn not_found_error(doing: &'static str, path: &Path) -> StoreError {
 }
 
 fn crashed_error(doing: &'static str, path: &Path) -> StoreError {
-    let cause = "the machine has crashed since this was opened".into();
+    let cause = "the simulated machine has crashed since this database was opened".into();
     StoreError::Engine { doing, path: path.into(), cause }
 }
 

@@ -200,7 +200,10 @@ impl HttpProbe {
             .map_err(|failure| failure.to_string())?;
         let (body, status) = stdout.rsplit_once('\n').unwrap_or(("", &stdout));
         if status.parse() != Ok(self.status.unwrap_or(200)) {
-            return Err(format!("unexpected HTTP status {status}"));
+            return Err(format!(
+                "unexpected HTTP status {status} from the URL that this check \
+                                requests"
+            ));
         }
 
         require_substring(body, self.contains.as_deref())
@@ -230,7 +233,8 @@ impl FunctionProbe {
 
         if !passed {
             return Err(format!(
-                "the function returned '{}' with retcode {}, which is not the expected result",
+                "the check failed: the function returned '{}' with retcode {}, which is not the \
+                 expected result",
                 text(&returned.value),
                 returned.retcode
             ));
@@ -242,9 +246,9 @@ impl FunctionProbe {
 
 /// Fails if `expected` is given and `text` does not contain it.
 fn require_substring(text: &str, expected: Option<&str>) -> Result<(), String> {
-    expected
-        .filter(|expected| !text.contains(expected))
-        .map_or(Ok(()), |expected| Err(format!("the output does not contain {expected:?}")))
+    expected.filter(|expected| !text.contains(expected)).map_or(Ok(()), |expected| {
+        Err(format!("the output does not contain {expected:?}, which this check expects"))
+    })
 }
 
 fn text(value: &Value) -> String {

@@ -208,14 +208,22 @@ impl StateTest {
 
         for unwanted in lacks {
             let result = find(unwanted).map_or(Ok(()), |state| {
-                Err(format!("the state should be absent, but {} declares it", state.location))
+                Err(format!(
+                    "the state should be absent according to the test's `lacks`, but {} \
+                             declares it",
+                    state.location
+                ))
             });
             cases.push(test_case_from(&self.path, format!("lacks {unwanted}"), result));
         }
 
         let actual = low.states().count();
         let counted = |count| {
-            if count == actual { Ok(()) } else { Err(format!("the number of states is {actual}")) }
+            if count == actual {
+                Ok(())
+            } else {
+                Err(format!("the number of states is {actual}, but the test expects {count}"))
+            }
         };
         cases.extend(count.map(|count| {
             test_case_from(&self.path, format!("has {count} states"), counted(count))

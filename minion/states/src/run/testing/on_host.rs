@@ -69,7 +69,10 @@ impl Engine {
         if let Some(name) =
             names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name))
         {
-            return Err(failed(format!("no *{TEST_SUFFIX} file found next to the SLS '{name}'")));
+            return Err(failed(format!(
+                "no *{TEST_SUFFIX} file found next to the SLS '{name}'; create \
+                                 one, or leave out that SLS"
+            )));
         }
         Ok([(environment, names)].into())
     }
