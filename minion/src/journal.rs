@@ -161,7 +161,8 @@ impl Journal {
         if self.needs_compaction(ledger)
             && let Err(error) = self.rewrite(ledger)
         {
-            tracing::warn!(%error, "cannot compact the job journal; retrying later, check the free \
+            tracing::warn!(%error, "cannot compact the job journal (the record of which jobs have \
+                                 run), but no record is lost; retrying later, check the free \
                                  space in the data directory");
             self.needs_rewrite = !crate::disk_reserve::is_full(&error.source);
         }

@@ -158,9 +158,8 @@ impl MineValues {
             // The caller may have stopped waiting.
             (Err(error), Some(waiter)) => drop(waiter.send(Err(error))),
             (Err(error), None) => {
-                tracing::error!(%error, "cannot send mine values to the masters; the mine keeps \
-                                 the \
-                                 previous values")
+                tracing::error!(%error, "cannot send mine values to the masters; the mine keeps the \
+                                 previous values; fix the reported error, then run mine.update")
             }
         }
     }
@@ -268,9 +267,9 @@ impl MineValues {
         }
 
         if let Err(error) = self.store(file) {
-            tracing::warn!(%error, "cannot update the minion's record of deleted mine values; \
-                                 check \
-                                 that the data directory is writable");
+            tracing::warn!(%error, "cannot update the minion's record of deleted mine values, which \
+                                 does not affect the mine itself; check that the data directory \
+                                 is writable");
         }
 
         // A committed report also satisfies callers that wait for an older value of its function.

@@ -338,7 +338,7 @@ fn read_job_spec() -> Result<JobSpec, SuperviseError> {
         .map_err(|error| SuperviseError::InvalidInput(error.to_string()))?;
     if bytes.len() > JOB_SPEC_BYTES_MAX {
         return Err(SuperviseError::InvalidInput(format!(
-            "the input exceeds the limit of {JOB_SPEC_BYTES_MAX} bytes"
+            "the job description exceeds the limit of {JOB_SPEC_BYTES_MAX} bytes"
         )));
     }
     decode(&bytes).map_err(|error| SuperviseError::InvalidInput(error.to_string()))

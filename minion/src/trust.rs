@@ -21,8 +21,8 @@ use saltern_wire::{ClusterId, MasterId};
 pub enum MasterListError {
     /// The list comes from a CA other than the one pinned in the minion's configuration.
     #[error(
-        "the list is signed by CA {found}, but ca_fingerprint is {pinned}; check `master` and \
-             `ca_fingerprint` in the minion's configuration"
+        "the received master list is signed by CA {found}, but ca_fingerprint is {pinned}; check \
+         `master` and `ca_fingerprint` in the minion's configuration"
     )]
     Ca {
         /// The fingerprint of the CA that came with the list.
@@ -35,8 +35,8 @@ pub enum MasterListError {
     Signature(#[from] SignatureError),
     /// The list belongs to another cluster.
     #[error(
-        "the list is for cluster {found}, but this minion belongs to cluster {expected}; \
-             check `master` in the minion's configuration"
+        "the received master list is for cluster {found}, but this minion belongs to cluster \
+         {expected}; check `master` in the minion's configuration"
     )]
     Cluster {
         /// The cluster that the list belongs to.
@@ -51,21 +51,35 @@ pub enum MasterListError {
 pub enum JobRefusal {
     /// The minion has no master list yet, so it trusts no master.
     #[error(
-        "the job's signature cannot be verified, because this minion has not received the \
-             master list yet"
+        "the job's signature cannot be verified, because this minion has not received the master \
+         list yet; submit the job again if it does not run once the minion has connected"
     )]
     NoMasterList,
     /// The signed bytes cannot be decoded as a job.
-    #[error("the job is malformed: {0}")]
+    #[error(
+        "the job is malformed: {0}; check that the masters and this minion run compatible \
+             versions"
+    )]
     Malformed(String),
     /// The master named as the job's signer is not in the master list.
-    #[error("the job is signed by master {0}, which is not in the master list")]
+    #[error(
+        "the job is signed by master {0}, which is not in the master list, so this minion \
+             does not run it; check `saltern cluster status`, and submit the job again through a \
+             current master"
+    )]
     UnknownSigner(MasterId),
     /// The signature does not match the key of the master named as the job's signer.
-    #[error("the job's signature does not match the key of master {0}; it is corrupt or forged")]
+    #[error(
+        "the job's signature does not match the key of master {0}; it is corrupt or forged, \
+             so this minion does not run it; if this recurs, check that master and the network \
+             for tampering"
+    )]
     Forged(MasterId),
     /// The job belongs to another cluster.
-    #[error("the job belongs to a different cluster, {0}")]
+    #[error(
+        "the job belongs to a different cluster, {0}, so this minion does not run it; check \
+             `master` in the minion's configuration"
+    )]
     Cluster(ClusterId),
     /// The job was signed before the cluster was restored or recovered, and jobs from that earlier
     /// generation are no longer obeyed.

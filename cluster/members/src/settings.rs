@@ -276,7 +276,8 @@ impl Applier {
                 tracing::warn!(
                     %error,
                     "cannot record which cluster settings were applied from the configuration \
-                     file; the next start will apply them again"
+                     file; the next start will apply them again, overwriting any later change to \
+                     them; check that the data directory is writable"
                 );
             }
         }
@@ -309,7 +310,8 @@ async fn write(consensus: &Consensus, name: &str, value: &Value) {
                     is_logged = true;
                     tracing::error!(
                         "`{name}: {value}` in this master's configuration is not in effect yet: \
-                         {reason}"
+                         {reason}; this master keeps retrying, so fix that cause or change the \
+                         value"
                     );
                 }
                 tokio::time::sleep(RETRY_REJECTED).await;

@@ -66,7 +66,8 @@ pub async fn run(
             Err(error) if !was_failing => {
                 let (AuditDestination::File(path) | AuditDestination::Syslog(path)) = &destination;
                 let error = explain_write_error(path.parent().unwrap_or(path), error);
-                tracing::error!(?destination, %error, "cannot copy the audit log to audit_file or audit_syslog; retrying")
+                tracing::error!(?destination, %error, "cannot copy the audit log to audit_file or audit_syslog; \
+                                 retrying, check the destination if this persists")
             }
             Ok(_) if was_failing => {
                 tracing::info!(?destination, "copying the audit log works again")
@@ -104,7 +105,8 @@ fn export_batch(
             after,
             before = entries[0].number,
             "some audit log entries expired before they could be copied, so the copy in \
-             audit_file or audit_syslog has a gap"
+             audit_file or audit_syslog has a gap that cannot be filled; check earlier log lines \
+             for why copying failed"
         );
     }
 

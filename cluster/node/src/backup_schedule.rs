@@ -57,7 +57,10 @@ enum BackupError {
     File { path: PathBuf, source: std::io::Error },
     #[error(transparent)]
     Archive(#[from] ArchiveWriteError),
-    #[error("cannot confirm that this master's data is up to date: {0}")]
+    #[error(
+        "cannot confirm that this master's data is up to date: {0}; check `saltern cluster \
+             status`"
+    )]
     Stale(saltern_consensus::handle::ProposeError),
     #[error("{0}")]
     DiskTask(std::io::Error),
@@ -153,7 +156,8 @@ impl BackupSchedule {
                 }
                 Err(error) => {
                     let error = error.explain(&self.plan.dir);
-                    tracing::error!(%error, dir = %self.plan.dir.display(), "the scheduled backup failed; retrying");
+                    tracing::error!(%error, dir = %self.plan.dir.display(), "the scheduled backup failed; retrying, fix the reported error if \
+                                 this persists");
                     let mut results = self.results.lock();
                     results.failure = Some(error);
                     results.failed += 1;

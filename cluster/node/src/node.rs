@@ -464,7 +464,10 @@ impl Node {
         self.core_stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some background tasks did not stop in time; shutting down anyway");
+            tracing::warn!(
+                "some background tasks did not stop in time; shutting down anyway, no \
+                            action is needed"
+            );
         }
     }
 }
@@ -684,8 +687,9 @@ impl MasterListFile {
         let written =
             consensus.group().machine().disk_work().run(write).await.and_then(|written| written);
         if let Err(error) = written {
-            tracing::warn!(%error, "cannot save the newest master list in the data directory; check \
-                                 the disk and its permissions");
+            tracing::warn!(%error, "cannot save the newest master list in the data directory, so \
+                                 this master may start with outdated addresses of the others; \
+                                 check the disk and its permissions");
         }
     }
 }
@@ -734,8 +738,8 @@ async fn follow_master_list(
             // The list is not newer than the known one.
             Ok(_) => {}
             Err(error) => {
-                tracing::error!(%error, "ignored an invalid master list in the cluster state; run \
-                                 `saltern doctor`")
+                tracing::error!(%error, "ignored an invalid master list in the cluster state and kept the \
+                                 previous one; run `saltern doctor`")
             }
         }
 

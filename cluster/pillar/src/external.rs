@@ -57,7 +57,10 @@ pub(crate) fn read(
     if data.kind() == ValueKind::Map || data.is_none() {
         Ok(data)
     } else {
-        Err(format!("the source returned a {}, but pillar data must be a map", data.kind()))
+        Err(format!(
+            "the ext_pillar source returned a {}, but pillar data must be a map",
+            data.kind()
+        ))
     }
 }
 
@@ -113,9 +116,10 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     );
     match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
-        (status, _) => {
-            Err(format!("the server responded with HTTP status {status} instead of 200"))
-        }
+        (status, _) => Err(format!(
+            "the server responded with HTTP status {status} instead of 200; check the \
+                         URL and credentials of this ext_pillar source"
+        )),
     }
 }
 

@@ -196,7 +196,8 @@ impl Pillars {
         self.queue(minion_permit, request, move |rendering| {
             if caller.is_closed() {
                 Err(temporary_error(
-                    "pillar rendering was cancelled because the requester disconnected",
+                    "pillar rendering was cancelled because the requester disconnected; no action \
+                     is needed",
                 ))
             } else {
                 work(rendering)
@@ -234,8 +235,9 @@ impl Pillars {
             // computing.
             let permits = (minion_permit, threads.acquire_owned().await);
             let render_permit = RenderPermit::new(active.acquire_owned().await.ok());
-            let master =
-                master.upgrade().ok_or_else(|| temporary_error("this master is shutting down"))?;
+            let master = master.upgrade().ok_or_else(|| {
+                temporary_error("this master is shutting down; try again, or use another master")
+            })?;
             let render = move || {
                 let _permits = permits;
                 // Sending fails if the caller has given up, which is fine.
@@ -256,8 +258,8 @@ impl Pillars {
         start.await.map_err(temporary_error)??;
         result_receiver.await.unwrap_or_else(|_| {
             Err(RenderError::public_error(
-                "the pillar renderer crashed, which is a bug; see the master's \
-                                 log for details",
+                "the pillar renderer crashed, which is a bug; see the master's log for details, \
+                 and please report it",
             ))
         })
     }

@@ -268,7 +268,7 @@ impl RenderHost {
             // All remaining functions access the master's host, which must be enabled.
             function if !HOST_FUNCTIONS.contains(&function) => {
                 Err("this function is not built in for pillar templates, which are rendered on \
-                     masters"
+                     masters; remove the call, or move it to a state template"
                     .into())
             }
             _ if !self.master.config.host_access => {

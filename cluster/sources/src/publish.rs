@@ -553,9 +553,9 @@ pub(crate) fn as_git_repository(
 ) -> Result<&GitRepository, RepositoryError> {
     GitRepository::downcast(&**repository).ok_or_else(|| {
         RepositoryError::Io(
-            "this master's files are not stored in a git repository; this is \
-                                 a bug"
-                .into(),
+            "this master's files are not stored in a git repository; this is a bug, please report \
+             it"
+            .into(),
         )
     })
 }

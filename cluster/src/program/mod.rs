@@ -247,7 +247,10 @@ enum MasterCliError {
     Newer(String),
     #[error(transparent)]
     Drain(#[from] drain::DrainError),
-    #[error("cannot install signal handlers: {0}")]
+    #[error(
+        "cannot install signal handlers: {0}; check this master's limit on open files, then \
+             start it again"
+    )]
     Signals(std::io::Error),
     #[error(transparent)]
     Stdout(#[from] stdio::StdoutError),
@@ -518,7 +521,8 @@ async fn run_subcommand(
             let result = tokio::task::spawn_blocking(move || check::check_data_dir(&dir)).await;
             let report = result.map_err(|error| {
                 MasterCliError::Core(format!(
-                    "the check was aborted by an internal error: {error}; this is a bug"
+                    "the check was aborted by an internal error: {error}; this is a bug, please \
+                     report it"
                 ))
             })?;
             let report = report.map_err(MasterCliError::Unchecked)?;

@@ -109,8 +109,8 @@ pub async fn run(
     let joined = tokio::task::spawn_blocking(work).await;
     let text: Result<String, MasterCliError> = joined.map_err(|error| {
         MasterCliError::Core(format!(
-            "the recovery command was aborted by an internal error: {error}; \
-                                 this is a bug, but it is safe to run the command again"
+            "the recovery command was aborted by an internal error: {error}; this is a bug, but \
+             it is safe to run the command again; please report the bug"
         ))
     })?;
     stdio::print_line(text?)?;

@@ -81,8 +81,8 @@ pub async fn run(
     let restored = tokio::task::spawn_blocking(work).await;
     let restored = restored.map_err(|error| {
         MasterCliError::Core(format!(
-            "the restore was aborted by an internal error: {error}; this is a \
-                                 bug, but it is safe to run the command again"
+            "the restore was aborted by an internal error: {error}; this is a bug, but it is safe \
+             to run the command again; please report the bug"
         ))
     })?;
     stdio::print_line(restored?)?;

@@ -111,7 +111,10 @@ pub async fn run(
     // Build the runtimes and the real dependencies of the node. `drill` lets an operator inject
     // faults on purpose, to rehearse an outage.
     let isolation = Isolation::start().map_err(|error| {
-        MasterCliError::Core(format!("cannot start this master's worker threads: {error}"))
+        MasterCliError::Core(format!(
+            "cannot start this master's worker threads: {error}; check its \
+                                 task and memory limits"
+        ))
     })?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
     let (dependencies, proxy) =
@@ -365,11 +368,11 @@ async fn announce_quarantine(
         }
         (Err(error), _) => {
             tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
-                                 they will see it as unreachable")
+                                 they will see it as unreachable, which needs no extra action")
         }
         (_, Err(error)) => {
             tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
-                                 they will see it as unreachable")
+                                 they will see it as unreachable, which needs no extra action")
         }
     }
 

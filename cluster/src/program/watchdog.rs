@@ -67,7 +67,8 @@ pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infal
                     %since,
                     within_ms = interval.as_millis(),
                     "an internal task of this master is not responding; systemd's watchdog will \
-                     restart the master if this continues"
+                     restart the master if this continues, so check whether the host is \
+                     overloaded or its disk is slow"
                 );
             }
         }

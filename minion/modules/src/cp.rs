@@ -128,9 +128,9 @@ fn recv_chunked(host: &HostMut, args: &Args) -> FunctionResult {
         return Ok(json!({ dest.to_string_lossy(): true }).into());
     };
 
-    let chunk = BASE64_STANDARD
-        .decode(chunk)
-        .map_err(|error| ArgumentError(format!("chunk is not valid base64: {error}")))?;
+    let chunk = BASE64_STANDARD.decode(chunk).map_err(|error| {
+        ArgumentError(format!("the received file chunk is not valid base64: {error}"))
+    })?;
 
     // Append the chunk to the partial file for this destination. The first chunk starts a new file.
     let dir = Path::new(CACHE_DIR).join("received");

@@ -21,7 +21,9 @@ pub fn interfaces() -> Vec<Interface> {
     let networks = match sysinfo::Networks::new_with_refreshed_list() {
         Ok(networks) => networks,
         Err(error) => {
-            tracing::warn!(%error, "cannot read the network interfaces; reporting none");
+            tracing::warn!(%error, "cannot read the network interfaces; reporting none, so network \
+                                 grains and functions show no addresses; check whether a sandbox \
+                                 restricts the minion");
             return Vec::new();
         }
     };

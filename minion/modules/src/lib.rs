@@ -205,7 +205,10 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
                 call_bound(entry, &host, args)
             });
             work.await.map_err(|error| {
-                FunctionError::Failed(format!("{name} stopped with an internal error: {error}"))
+                FunctionError::Failed(format!(
+                    "{name} stopped with an internal error: {error}; this is a bug, \
+                                 please report it"
+                ))
             })?
         }
         Some(Body::Async(body)) => body(context, args).await,

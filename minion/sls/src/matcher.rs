@@ -197,7 +197,10 @@ impl Matcher<'_> {
                 let matched = self.eval_expression(words, depth + 1, budget)?;
                 match words.next_if_eq(&")") {
                     Some(_) => Ok(matched),
-                    None => Err("a bracket is not closed".into()),
+                    None => {
+                        Err("a bracket is not closed in the compound target; add the missing `)`"
+                            .into())
+                    }
                 }
             }
             Some(word) => {

@@ -95,7 +95,8 @@ async fn dispatch(
         "grains.setval" => set_grain(loop_handle, args, true).await,
         "grains.delval" => set_grain(loop_handle, args, false).await,
         other => Err(FunctionError::Failed(format!(
-            "function {other} is listed as built in but has no implementation; this is a bug"
+            "function {other} is listed as built in but has no implementation; this is a bug, \
+             please report it"
         ))),
     }
 }
@@ -164,8 +165,8 @@ async fn evaluate_all(
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
             Err(FunctionError::Failed(cause) | FunctionError::Arguments(ArgumentError(cause))) => {
-                tracing::warn!(function = %entry.name, cause, "mine function failed; check its \
-                                 entry in mine_functions");
+                tracing::warn!(function = %entry.name, cause, "mine function failed, so the mine keeps its previous value; \
+                                 check its entry in mine_functions");
                 failures.push(format!("{}: {cause}", entry.name));
             }
         }
@@ -275,7 +276,8 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
         .map_err(FunctionError::Failed)?
     else {
         return Err(FunctionError::Failed(
-            "the master sent an unexpected response to mine.get; this is a bug".into(),
+            "the master sent an unexpected response to mine.get; this is a bug, please report it"
+                .into(),
         ));
     };
 
@@ -413,7 +415,8 @@ mod tests {
 
             // `dispatch` fails with exactly this message for a function that it does not implement.
             let missing = format!(
-                "function {name} is listed as built in but has no implementation; this is a bug"
+                "function {name} is listed as built in but has no implementation; this is a bug, \
+                 please report it"
             );
             let is_implemented = result != Err(FunctionError::Failed(missing));
             assert_eq!(is_implemented, entry.runner == Runner::Agent, "{name}");

@@ -256,7 +256,8 @@ impl AgentCore {
             tracing::warn!(
                 %jid,
                 "batched job not started: the job has ended, or this minion's slot in the batch \
-                 has expired"
+                 has expired; check `saltern job show`, and run the job again if this minion \
+                 still needs it"
             );
         }
 
@@ -523,8 +524,8 @@ impl AgentCore {
             // The response does not fit the type of the call.
             (purpose, _) => {
                 tracing::error!(
-                    "master sent a response that does not match the request, which is \
-                                 a bug; retrying"
+                    "master sent a response that does not match the request, which is a bug; \
+                     retrying, please report it"
                 );
                 self.handle_unanswered(purpose);
             }
@@ -537,16 +538,17 @@ impl AgentCore {
             CallPurpose::Accept(jids) => {
                 tracing::warn!(
                     reason,
-                    "master rejected the report that this minion has accepted jobs; \
-                                 the report is not sent again"
+                    "master rejected the report that this minion has accepted jobs; the report is \
+                     not sent again, but the jobs still run and return their results, so no \
+                     action is needed"
                 );
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
             // An earlier claim may have been committed, so the minion must keep claiming until it
             // gets a verdict.
             CallPurpose::Claim(jid) => {
-                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; \
-                                 retrying");
+                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; retrying, no \
+                                 action is needed unless this persists");
                 self.delay_claims();
             }
             CallPurpose::Return(flight, charge) => {

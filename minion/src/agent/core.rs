@@ -174,7 +174,8 @@ impl AgentCore {
             // configuration takes precedence.
             if let Err(error) = trust.handle_master_list(stored.ca, &stored.master_list) {
                 tracing::warn!(%error, "ignoring the saved master list, which cannot be verified; \
-                                 connecting to the configured masters instead");
+                                 connecting to the configured masters instead, no action is \
+                                 needed if that succeeds");
             }
         }
 
@@ -189,7 +190,8 @@ impl AgentCore {
         if health == JournalHealth::Damaged || (health == JournalHealth::New && !is_new_dir) {
             tracing::error!(
                 "the journal that records which jobs have run is corrupt or missing; jobs created \
-                 before the next contact with a master are skipped so that none runs twice"
+                 before the next contact with a master are skipped so that none runs twice; check \
+                 the disk, and submit those jobs again if they are still needed"
             );
             incarnation_record = dir.create_incarnation(
                 Some(incarnation_record),
@@ -436,8 +438,8 @@ impl AgentCore {
                 Action::Conclude(jid, outcome) => self.store_outcome(jid, *outcome),
                 // The job was refused, and its outcome is held only in memory.
                 Action::SendOutcome(jid, outcome) => {
-                    tracing::warn!(%jid, reason = %outcome.value, "minion refused a job and will \
-                                 not run it");
+                    tracing::warn!(%jid, reason = %outcome.value, "minion refused a job and will not run it; fix the reported \
+                                 reason, then submit the job again");
                     self.deliver_from_memory(jid, &outcome);
                 }
                 Action::Ignore(jid, reason) => self.log_ignored(jid, &reason),
@@ -452,7 +454,9 @@ impl AgentCore {
             None => tracing::debug!(jid, reason = %ignored, "ignored a job"),
             Some(reason) => {
                 if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
-                    tracing::warn!(jid, reason = %ignored, more, "ignored a job");
+                    tracing::warn!(jid, reason = %ignored, more, "ignored a job, so it does not run now; if `saltern job show` \
+                                 still lists no result from this minion later, fix the reported \
+                                 reason and submit the job again");
                 }
             }
         }
@@ -462,8 +466,8 @@ impl AgentCore {
     /// rate limit.
     pub(super) fn log_refusal(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
         if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
-            tracing::error!(reason, %cause, more, "cannot access job data; check the minion's \
-                                 data directory");
+            tracing::error!(reason, %cause, more, "cannot access job data, so jobs may be refused or their results \
+                                 delayed; check the minion's data directory");
         }
     }
 
@@ -583,8 +587,9 @@ impl AgentCore {
         if let Some(routes) = self.candidates.take_changed_routes()
             && let Err(error) = self.dir.store_record(ROUTES_FILE, &routes)
         {
-            tracing::warn!(%error, "cannot save the addresses of masters; check that the data \
-                                 directory is writable");
+            tracing::warn!(%error, "cannot save the addresses of masters, so they must be discovered \
+                                 again after a restart; check that the data directory is \
+                                 writable");
         }
 
         // Check on the jobs whose end the agent would not be notified of, such as those that it

@@ -184,7 +184,8 @@ impl GrainStore {
             && let Err(error) = self.dir.store_reported_facts(&self.reported)
         {
             tracing::warn!(%error, "cannot record in the data directory that the grains were \
-                                 reported; they will be sent again after a restart");
+                                 reported; they will be sent again after a restart, which is \
+                                 harmless, but check that the directory is writable");
         }
         if digest == self.digest {
             self.notify_waiters(&Ok(()));
@@ -201,8 +202,8 @@ impl GrainStore {
     pub(super) fn handle_invalid(&mut self, digest: [u8; 32], reason: &str) {
         tracing::error!(
             reason,
-            "cannot report grains to the masters; targeting uses the previous \
-                                 grains until this is fixed"
+            "cannot report grains to the masters; targeting uses the previous grains until this \
+             is fixed; correct the grains according to the reported reason"
         );
         self.in_flight = false;
         self.refused = Some(digest);

@@ -270,9 +270,8 @@ impl AgentCore {
             }
             Ok(Some(newer)) => {
                 if let Err(error) = self.dir.store_master_list(&newer) {
-                    tracing::error!(%error, "cannot save the master list; check that the data \
-                                 directory is \
-                                 writable");
+                    tracing::error!(%error, "cannot save the master list, so the minion will use an older \
+                                 list after a restart; check that the data directory is writable");
                 }
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();

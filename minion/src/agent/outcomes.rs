@@ -121,9 +121,9 @@ impl AgentCore {
             Ok(0) => {}
             // The next poll checks whether they are gone.
             Ok(count) => {
-                tracing::warn!(%jid, count, "killed the remaining processes of a job whose \
-                                 supervising \
-                                 process died");
+                tracing::warn!(%jid, count, "killed the remaining processes of a job whose supervising \
+                                 process died; the job is reported as interrupted, so check the \
+                                 host before you run it again");
                 return;
             }
             Err(error) => {
@@ -211,9 +211,8 @@ impl AgentCore {
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. }))
             && let Err(error) = self.dir.remove_job_markers(jid)
         {
-            tracing::warn!(%jid, %error, "cannot remove the marker files of a finished job; check \
-                                 that the \
-                                 data directory is writable");
+            tracing::warn!(%jid, %error, "cannot remove the marker files of a finished job, which does not \
+                                 affect its result; check that the data directory is writable");
         }
 
         Ok(())

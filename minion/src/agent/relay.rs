@@ -62,8 +62,8 @@ impl RelayQueue {
                 | Call::MineReport(_)
         ) {
             relayed.answer(Err(
-                "a function tried to send a report that only the minion process is \
-                                allowed to send to masters; this is a bug"
+                "a function tried to send a report that only the minion process is allowed to \
+                 send to masters; this is a bug, please report it"
                     .into(),
             ));
         } else if self.0.len() >= WAITING_MAX {

@@ -149,8 +149,9 @@ pub(super) async fn run(
 
     // Compact the journal before exiting.
     if let Err(error) = agent.core.journal.rewrite(agent.core.rules.ledger()) {
-        tracing::warn!(%error, "cannot compact the job journal before exiting; check that the \
-                                data directory is writable and has free space");
+        tracing::warn!(%error, "cannot compact the job journal (the record of which jobs have \
+                                run) before exiting; no record is lost, but check that the data \
+                                directory is writable and has free space");
     }
 
     tracing::info!(
@@ -376,7 +377,8 @@ impl AgentLoop {
                 self.core.candidates.handle_slot(&address, slot, now, random);
             }
             Err(DialError::Failed(error)) => {
-                tracing::warn!(master = %address, %error, "cannot connect to master; retrying");
+                tracing::warn!(master = %address, %error, "cannot connect to master; retrying (if this persists, check the \
+                                 network and that the master is running)");
                 let session_age = Duration::ZERO;
                 self.record_failure(&address, session_age, now);
             }
@@ -497,7 +499,8 @@ impl AgentLoop {
             %address,
             reason,
             lived_ms = session_age.as_millis(),
-            "disconnected from master; reconnecting"
+            "disconnected from master; reconnecting (no action is needed unless this happens \
+             often)"
         );
         self.core.frames_refused.set_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();

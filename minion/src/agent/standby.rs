@@ -226,7 +226,8 @@ impl AgentLoop {
                     Some(best) => {
                         tracing::info!(
                             master = %best.master,
-                            "moving the standby connection to a more suitable master"
+                            "moving the standby connection (a spare one for fast failover) to a \
+                             more suitable master"
                         );
                         let purpose = StandbyPurpose::Standby { preferred: best.preferred };
                         self.dial_standby(best, purpose);
@@ -376,8 +377,9 @@ impl AgentLoop {
                     tracing::warn!(
                         master = %target.master,
                         %address,
-                        "cannot open a standby connection: the master's address leads only to \
-                         other masters; retrying later, check the load balancer if this persists"
+                        "cannot open a standby connection (a spare one for fast failover): the \
+                         master's address leads only to other masters; retrying later, check the \
+                         load balancer if this persists"
                     );
                     self.record_standby_failure(target.master, REVIEW_EVERY, now);
                     return;
@@ -405,9 +407,9 @@ impl AgentLoop {
             tracing::warn!(
                 %master,
                 address = %target.address,
-                "cannot open a standby connection: the address leads to a different master than \
-                 the master list states; retrying later, check DNS and the masters' advertised \
-                 addresses if this persists"
+                "cannot open a standby connection (a spare one for fast failover): the address \
+                 leads to a different master than the master list states; retrying later, check \
+                 DNS and the masters' advertised addresses if this persists"
             );
             self.record_standby_failure(target.master, REVIEW_EVERY, now);
             return;
@@ -448,7 +450,8 @@ impl AgentLoop {
             master = %connection.certificate.master,
             reason,
             ?purpose,
-            "closed the standby connection to a second master"
+            "closed the standby connection to a second master, which was a spare for fast \
+             failover; no action is needed"
         );
         self.record_standby_failure(connection.certificate.master, retry_after, now);
     }

@@ -52,8 +52,8 @@ impl AgentCore {
             {
                 tracing::warn!(
                     cause,
-                    "cannot apply startup_states yet, because the request to the \
-                                 master failed; retrying"
+                    "cannot apply startup_states yet, because the request to the master failed; \
+                     retrying, check `saltern cluster status` if this persists"
                 );
                 tokio::time::sleep(STARTUP_RETRY_PAUSE).await;
             }

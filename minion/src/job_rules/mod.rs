@@ -78,27 +78,36 @@ pub enum IgnoreReason {
     #[error(transparent)]
     Refused(#[from] JobRefusal),
     /// This minion's key is not accepted.
-    #[error("this minion's key is not accepted")]
+    #[error("this minion's key is not accepted, so it runs no jobs; check `saltern key list`")]
     NotAccepted,
     /// The job targets only other minions.
-    #[error("the job targets other minions")]
+    #[error("the job targets other minions, so this minion ignores it; no action is needed")]
     ForOthers,
     /// The deadline for accepting the job has passed.
-    #[error("the job expired before this minion received it")]
+    #[error(
+        "the job expired before this minion received it, so it did not run here; submit it \
+             again if it is still needed"
+    )]
     Expired,
     /// The job was offered to this minion before.
-    #[error("this minion has already received the job")]
+    #[error(
+        "this minion has already received the job, so it ignores the duplicate; no action is \
+             needed"
+    )]
     AlreadyOffered,
     /// The job is older than the journal's records, so the minion cannot tell whether it already
     /// ran.
-    #[error("the job is too old for this minion to know whether it has already run it")]
+    #[error(
+        "the job is too old for this minion to know whether it has already run it, so it is \
+             skipped; submit it again if it is still needed"
+    )]
     TooOld,
     /// The job journal was damaged, so it is unknown which jobs have run. Only jobs created after
     /// the damage are safe to start, and to recognize them the minion needs the cluster time from a
     /// master's next keepalive.
     #[error(
         "the record of which jobs have run is corrupt, and the minion needs a master's next \
-             keepalive before it can run jobs safely"
+         keepalive before it can run jobs safely; submit the job again in a moment"
     )]
     JournalLost,
     /// Too many pure jobs (jobs without side effects) are running. The field is their number.
@@ -400,8 +409,9 @@ fn start_action(job: Job) -> Action {
 /// Returns a reason to refuse `job` if the function calls nested in its arguments differ from those
 /// for which the masters checked permissions. Returns `None` if they match.
 fn unchecked_call_reason(job: &Job) -> Option<&'static str> {
-    let reason = "its arguments name a call that the masters did not judge; \
-                  run the same version on both sides";
+    let reason = "the job's arguments contain a function call for which the masters did not \
+                  check permissions; run the same version of Saltern on the masters and this \
+                  minion";
     (job.invocation().nested() != job.nested).then_some(reason)
 }
 

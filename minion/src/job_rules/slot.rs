@@ -33,7 +33,8 @@ impl Rules {
         let startable = match verdict {
             SlotVerdict::Confirmed(signed) => self.check_confirmed(jid, signed),
             SlotVerdict::Killed => {
-                Err("it was killed while this minion was waiting for its slot in the batch"
+                Err("the job was killed while this minion was waiting for its slot in the batch; \
+                     submit it again if it is still needed"
                     .to_owned())
             }
             SlotVerdict::Denied => {
@@ -69,7 +70,7 @@ impl Rules {
         if job.jid != jid || !is_for_me {
             return Err(format!(
                 "the master confirmed the batch slot for job {}, which this minion did not \
-                 request; this is a bug",
+                 request; this is a bug, please report it",
                 job.jid
             ));
         }

@@ -90,7 +90,10 @@ async fn a_job_that_was_killed_before_its_start_fails_without_running() {
 
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.success), (OutcomeKind::Finished, false));
-    assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");
+    assert!(
+        outcome.value.to_string().contains("was not started: the job was killed"),
+        "{outcome:?}"
+    );
     minion.stop().await;
 }
 
@@ -118,6 +121,9 @@ async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
     master.send(ToMinion::Reply { sequence, revision: LogIndex(1), result: Ok(confirmation) });
 
     let outcome = cluster.outcome(job.jid).await;
-    assert!(outcome.value.to_string().contains("was not started: it was killed"), "{outcome:?}");
+    assert!(
+        outcome.value.to_string().contains("was not started: the job was killed"),
+        "{outcome:?}"
+    );
     minion.stop().await;
 }

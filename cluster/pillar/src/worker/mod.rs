@@ -141,7 +141,7 @@ async fn stop_idle_workers(workers: Weak<Workers>) {
 impl MasterAccess for NoMasterAccess {
     fn handle(&self, _: WorkerRequest) -> Result<MasterResponse, String> {
         Err("a template requested data from the master while no pillar was being rendered; this \
-             is a bug"
+             is a bug, please report it"
             .into())
     }
 }

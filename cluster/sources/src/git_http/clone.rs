@@ -73,7 +73,11 @@ pub async fn upload_pack(
             .take(REQUEST_BYTES_MAX)
             .read_to_end(&mut request);
         decompressed.map_err(|error| {
-            invalid(format!("cannot decompress git's gzip-encoded request: {error}"))
+            invalid(format!(
+                "cannot decompress git's gzip-encoded request: {error}; run the git \
+                             command again, and check any proxy in front of the master if this \
+                             persists"
+            ))
         })?;
     }
     Ok(Box::new(spawn_upload_pack(sources, tree, permit, &[], &request).await?))

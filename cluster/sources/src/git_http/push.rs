@@ -37,8 +37,9 @@ pub async fn receive_pack(
     let head = read_part(&mut body, COMMANDS_BYTES_MAX).await?;
     let (commands, rest) = PushCommands::parse(&head).ok_or_else(|| {
         invalid(
-            "invalid git push: the request is malformed, or exceeds the limit \
-                                 of 256 refs",
+            "invalid git push: the request is malformed, or exceeds the limit of 256 refs; push \
+             fewer branches at once, or check any proxy in front of the master if you pushed only \
+             a few",
         )
     })?;
     if commands.updates.is_empty() {

@@ -65,15 +65,20 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
         // A list is executed directly, without a shell.
         (Some(words), _) => words,
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
-        (None, None) => shlex::split(&args.required_text("cmd")?)
-            .ok_or_else(|| ArgumentError("cmd contains an unclosed quote".into()))?,
+        (None, None) => shlex::split(&args.required_text("cmd")?).ok_or_else(|| {
+            ArgumentError(
+                "cmd contains an unclosed quote; close or escape the quote in the \
+                                 command"
+                    .into(),
+            )
+        })?,
     };
 
     if argv.first().is_none_or(String::is_empty) {
-        return Err(ArgumentError("cmd is empty".into()));
+        return Err(ArgumentError("cmd is empty; specify the command to run".into()));
     }
     if argv.iter().any(|word| word.contains('\0')) {
-        return Err(ArgumentError("cmd contains a NUL byte".into()));
+        return Err(ArgumentError("cmd contains a NUL byte; remove it from the command".into()));
     }
 
     Ok(argv)

@@ -52,7 +52,12 @@ pub(super) fn unmanaged_paths(
     mut keep: Vec<PathBuf>,
 ) -> Result<Vec<PathBuf>, FunctionError> {
     if host.resolve(dir) == Path::new("/") {
-        return Err(FunctionError::Failed("Refusing to clean the root directory".into()));
+        return Err(FunctionError::Failed(
+            "Refusing to clean the root directory, because that would delete \
+                                 files across the whole host: correct the state's name, or remove \
+                                 `clean`"
+                .into(),
+        ));
     }
 
     let excluded = Patterns::read(args, "exclude_pat")?;

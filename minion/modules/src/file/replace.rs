@@ -15,10 +15,9 @@ const UNCHANGED: &str = "No changes needed to be made";
 pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let name = absolute_path_arg(host, args, "name")?;
     let pattern = regex(args, &args.required_text("pattern")?)?;
-    let replacement = args
-        .get("repl")
-        .map(python::text)
-        .ok_or_else(|| ArgumentError("repl is missing".into()))?;
+    let replacement = args.get("repl").map(python::text).ok_or_else(|| {
+        ArgumentError("repl is missing; specify the text that replaces the pattern".into())
+    })?;
     let if_not_found = args.at_most_one(&["append_if_not_found", "prepend_if_not_found"])?;
 
     let Some(file) = TextFile::read(host, args, &name)? else {

@@ -234,7 +234,12 @@ impl DeclaredRepository {
         let rev = non_option_arg(args, "rev")?.unwrap_or_else(|| "HEAD".into());
         let is_bare = args.flag("bare", false)? || args.flag("mirror", false)?;
         if is_bare && rev != "HEAD" {
-            return Err(ArgumentError("rev is not compatible with mirror and bare".into()).into());
+            return Err(ArgumentError(
+                "rev is not compatible with mirror and bare; remove either rev or \
+                                 those arguments"
+                    .into(),
+            )
+            .into());
         }
 
         args.choice("force_reset", &["true", "false", "remote-changes"])?;

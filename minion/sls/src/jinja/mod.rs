@@ -75,8 +75,8 @@ fn current_renderer() -> Option<Renderer> {
 fn current_host() -> Result<Arc<dyn Host>, minijinja::Error> {
     let renderer = current_renderer().ok_or_else(|| {
         data::template_error(
-            "a template function was called while no template was being \
-                                 rendered; this is a bug",
+            "a template function was called while no template was being rendered; this is a bug, \
+             please report it",
         )
     })?;
     Ok(renderer.0.host.clone())

@@ -257,7 +257,10 @@ fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
 /// Parses one entry of `mine_functions`. `name` is the entry's key, and `body` holds its arguments.
 fn parse_mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
     let Value::String(name) = name else {
-        return Err(format!("{name} is not the name of a function"));
+        return Err(format!(
+            "{name} is not the name of a function; use a name such as \
+                            network.ip_addrs in mine_functions"
+        ));
     };
 
     let mut entry = MineFunction {

@@ -27,7 +27,9 @@ impl Masters for StubAgent {
                 Ok(Response::Agent(Ok(Map::new().into())))
             }
             Request::Agent(_) | Request::Master(_) => {
-                Err("masters are not contacted during an assessment".into())
+                Err("masters are not contacted during an assessment, so this call cannot be \
+                     checked; test it on a connected minion"
+                    .into())
             }
         })
     }

@@ -102,8 +102,8 @@ pub async fn run(
     // There is no result if the thread could not be started or has panicked.
     let result = result.unwrap_or_else(|| {
         Err(FunctionError::Failed(format!(
-            "{function} stopped with an internal error; see the minion's log \
-                                 for the cause"
+            "{function} stopped with an internal error; see the minion's log for the cause, and \
+             please report it if it is a bug"
         )))
     });
     let elapsed = clock.monotonic().saturating_sub(started);

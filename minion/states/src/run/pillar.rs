@@ -139,7 +139,9 @@ fn request_part(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar
         let CallResponse::Pillar(part) = masters.send_and_wait(Call::Pillar(request.clone()))?
         else {
             return Err(
-                "the master sent an unexpected response to a pillar request; this is a bug".into(),
+                "the master sent an unexpected response to a pillar request; this is a bug, \
+                 please report it"
+                    .into(),
             );
         };
         if part != PillarPart::PENDING {

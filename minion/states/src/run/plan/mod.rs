@@ -147,8 +147,8 @@ impl Engine {
             masters.send_and_wait(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
         else {
             return Err(
-                "the master sent an unexpected response to a request for the plan; this is \
-                        a bug"
+                "the master sent an unexpected response to a request for the plan; this is a bug, \
+                 please report it"
                     .into(),
             );
         };
