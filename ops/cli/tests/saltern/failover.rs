@@ -194,7 +194,7 @@ async fn run_prints_the_jid_and_known_returns_when_all_masters_are_lost() {
     assert_eq!(document["returns"]["web-a"]["return"], true);
     assert_eq!(
         document["missing"][0],
-        json!({"minion": "web-b", "reason": "result unknown: no master answered"})
+        json!({"minion": "web-b", "reason": "result unknown: no master responded"})
     );
     output.assert_stderr_contains(&format!("saltern job show {JID}"));
 }
