@@ -462,7 +462,9 @@ fn dependency_problems(files: &[File]) -> Vec<String> {
         let is_complete = cells.len() >= 3 && cells[1..3].iter().all(|cell| !cell.is_empty());
         Some((cells.first()?.trim_end_matches('`').to_owned(), is_complete))
     });
-    let rows: BTreeMap<String, bool> = rows.collect();
+
+    // Rows that begin with a path belong to another table.
+    let rows: BTreeMap<String, bool> = rows.filter(|(name, _)| !name.contains('/')).collect();
 
     // Every third-party dependency needs a complete row and a crate that uses it.
     let manifests = manifests(files);
@@ -598,7 +600,8 @@ fn dead_links(files: &[File]) -> Vec<String> {
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
         for (line_number, line) in file.lines() {
-            // A link looks like `[text](target#anchor)`.
+            // A link looks like `[text](target#anchor)`, but so does a call of `salt['…']` in Jinja.
+            let line = line.replace("'](", "");
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
                 let target = target.split('#').next().unwrap_or_default().trim_end_matches('/');
                 if target.is_empty() || target.contains("://") {
@@ -673,6 +676,7 @@ fn links_and_paths_in_documents_exist() {
     assert_clean(dead_links(&linking(
         "[a](adr/0001-a.md#x), [all](adr/), [web](https://example.org/)\n",
     )));
+    assert_clean(dead_links(&linking("{{ salt['pillar.get']('port') }}\n")));
     let naming =
         |text| [File::fake("ARCHITECTURE.md", text), File::fake("store/src/view.rs", "//! x\n")];
     assert_one_complaint(

@@ -288,12 +288,12 @@ fn check_states(documents: &[&str]) -> Result<Vec<String>, String> {
 
 #[test]
 fn the_pages_of_execution_functions_are_up_to_date() {
-    assert_pages_are_up_to_date(Kind::Execution, include_str!("functions_index.md"));
+    assert_pages_are_up_to_date(Kind::Execution, include_str!("functions_index.md.in"));
 }
 
 #[test]
 fn the_pages_of_states_are_up_to_date() {
-    assert_pages_are_up_to_date(Kind::State, include_str!("states_index.md"));
+    assert_pages_are_up_to_date(Kind::State, include_str!("states_index.md.in"));
 }
 
 /// Reads the text that the minion embeds, so that a page that `sys.doc` lacks fails, too.

@@ -79,7 +79,12 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
         if kind.is_dir() && is_tracked {
             collect(root, &path, files);
         } else if kind.is_file() && !path.ends_with(GENERATED_CONFIG) {
-            let Ok(text) = std::fs::read_to_string(&path) else { continue };
+            // An image is listed without its content, so that links to it can be checked.
+            let text = match std::fs::read_to_string(&path) {
+                Ok(text) => text,
+                Err(_) if name.ends_with(".png") => String::new(),
+                Err(_) => continue,
+            };
             let executable =
                 entry.metadata().is_ok_and(|meta| meta.permissions().mode() & 0o111 != 0);
             let path = path
