@@ -137,15 +137,17 @@ pub(super) fn list_body(
 /// Renders the number of connected minions, as a warning if some masters did not report.
 fn connection_summary(list: &MinionList) -> Markup {
     let connected = list.minions.iter().filter(|minion| minion.presence == Presence::Connected);
+    let is_incomplete = list.masters_heard < list.masters_all;
+    let caveat = if is_incomplete { "incomplete: " } else { "" };
     let summary = format!(
-        "Connected: {} of {} ({} of {} reported).",
+        "Connected: {} of {} ({caveat}{} of {} reported).",
         connected.count(),
         plural(list.minions.len(), "minion"),
         list.masters_heard,
         plural(list.masters_all, "master"),
     );
 
-    if list.masters_heard < list.masters_all {
+    if is_incomplete {
         return badge(Tone::Warn, summary);
     }
     html! { (summary) }
