@@ -34,7 +34,6 @@ use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
-use saltern_wire::time::human_millis;
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
 use saltern_wire::{ClusterId, JobId, LogIndex, LogicalTime, MasterId, MinionId, RequestId};
@@ -536,9 +535,8 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
                 .into(),
         ),
         Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
-            "the job's time to live of {} exceeds the limit of 7 days; specify a shorter --ttl or \
-             --queue",
-            human_millis(ttl_ms)
+            "the job's time to live of {ttl_ms} ms exceeds the limit of 7 days ({TTL_MS_MAX} ms); \
+             specify a shorter --ttl or --queue"
         )),
         Some(_) | None => Ok(()),
     }
