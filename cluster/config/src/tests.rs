@@ -211,7 +211,7 @@ fn errors_name_the_file_variable_or_flag_at_fault() {
     // A missing file is a configuration error, with exit code 78 (`EX_CONFIG`).
     let absent = Flags { config: Some("/nowhere/master.yaml".into()), ..Flags::default() };
     let error = Config::load(&absent, [], "host").expect_err("no such file");
-    assert!(error.to_string().starts_with("/nowhere/master.yaml: "), "{error}");
+    assert!(error.to_string().starts_with("cannot read /nowhere/master.yaml: "), "{error}");
     assert_eq!(error.exit_code(), 78);
 
     // An unknown environment variable, then one with an invalid value.

@@ -230,7 +230,7 @@ mod tests {
         );
         let removal =
             format!("files/dev lost its current revision {} and all earlier ones", dev.short());
-        assert!(report.contains("1 of 3 revisions"), "{report}");
+        assert!(report.contains("revisions intact: 1 of 3"), "{report}");
         assert!(report.contains(&fallback), "{report}");
         assert!(report.contains(&removal), "{report}");
     }

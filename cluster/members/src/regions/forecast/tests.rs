@@ -135,7 +135,7 @@ fn the_preferred_region_is_predicted_to_lead_after_an_election() {
         Some(220_000),
         "us2 is near, ap1 is needed as well"
     );
-    assert!(forecast.notes[0].contains("The region us takes over"), "{:?}", forecast.notes);
+    assert!(forecast.notes[0].contains("then moves to the region us"), "{:?}", forecast.notes);
 
     // A leader outside the preferred region that is not lost is predicted to stay.
     let forecast = forecast_for(FIVE, "eu1", "us", "ap2").expect("the loss matches a master");
