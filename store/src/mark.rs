@@ -351,7 +351,7 @@ mod tests {
             (row(2), "was truncated"),
             (MarkRow { vote: None, ..row(3) }, "vote"),
             (MarkRow { last: Some((30, 8)), ..row(3) }, "last entry"),
-            (MarkRow { purged: Some(1), ..row(3) }, "beginning"),
+            (MarkRow { purged: Some(1), ..row(3) }, "first entry"),
         ] {
             let message = mark.check(&log).expect_err(expected).to_string();
             assert!(message.contains(expected), "{message}");

@@ -115,7 +115,7 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
     replica.run(reject_key("web-4")).unwrap();
     assert_eq!(
         replica.run(allow(Some(0))).unwrap_err().to_string(),
-        "the number of uses is 0, but must be 1 to 4294967295"
+        "invalid enrolment: the number of uses is 0, but must be 1 to 4294967295"
     );
     replica.run(allow(Some(2))).unwrap();
 
@@ -125,7 +125,7 @@ fn an_enrolment_secret_admits_only_the_keys_that_it_was_made_for() {
         [("db-1", "db-1", 0), ("web-1", "web-2", 0), ("web-1", "web-1", 1), ("web-4", "web-4", 0)]
     {
         let refused = replica.run(redeem(name, proven_name, key)).unwrap_err().to_string();
-        assert!(refused.ends_with("its enrolment token or grain is not valid for it"), "{refused}");
+        assert!(refused.contains("its enrolment token or grain is not valid for it"), "{refused}");
     }
 
     // The secret has two uses, and a minion that is already accepted does not consume one.

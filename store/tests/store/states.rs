@@ -354,8 +354,8 @@ fn an_invalid_return_is_recorded_as_a_failure_with_the_reason() {
     let wrong_number = ReturnPart { part: 3, ..good.clone() };
     let large = return_parts(jid, &outcome(&"x".repeat(200), true)).remove(0);
     for (ordinal, part, reason) in [
-        (1, wrong_digest.clone(), "digest"),
-        (2, wrong_number, "part 3 of 1"),
+        (1, wrong_digest.clone(), "checksum does not match"),
+        (2, wrong_number, "invalid part number 3 of 1"),
         (3, large, "return_bytes_max"),
     ] {
         let verdict = replica.run(record_return(ordinal, vec![part])).unwrap();
@@ -542,7 +542,7 @@ fn one_address_cannot_use_up_the_limit_of_pending_keys() {
     let refused =
         (0..10).find_map(|number| replica.run(submit(&format!("x{number}"), "192.0.2.1")).err());
     let refused = refused.expect("one address must not get all 10 pending keys").to_string();
-    assert!(refused.starts_with("quota of pending minion keys (5 pending"), "{refused}");
+    assert!(refused.starts_with("this address has used up its quota of pending minion keys (5 pending"), "{refused}");
 
     let is_full = |source: &str| replica.tables.check_pending(Some(&source.to_owned())).is_err();
     assert_eq!((["192.0.2.1", "192.0.2.2"].map(is_full)), [true, false]);

@@ -178,8 +178,8 @@ fn crafted_trees_are_refused(repository: &SharedRepository, _: &SharedRepository
 
     // A few small objects describe a huge tree: each level lists the level below under every name.
     let nested = |names: &[String], depth| (0..depth).fold(file, |inner, _| dir(names, inner));
-    assert_refused(check(nested(&hundred, 6)), "more than 100000 files");
-    assert_refused(check(nested(&hundred, 2)), "more than 10 GiB");
+    assert_refused(check(nested(&hundred, 6)), "exceeds the limit of 100000 files");
+    assert_refused(check(nested(&hundred, 2)), "exceeds the limit of 10 GiB");
     let long: Vec<_> = (0..200).map(|n| format!("{n:0255}")).collect();
     assert_refused(
         check(nested(&long, 2)),
