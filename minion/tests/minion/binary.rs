@@ -162,6 +162,9 @@ fn functions_return_values_in_salts_format() {
 
     let (disks, _) = call(&["status.diskusage", "/"]);
     assert!(disks["/"]["total"].as_u64() > Some(0), "{disks}");
+    let (text, code) = call(&["status.diskusage", "/nowhere"]);
+    assert!(code == 1 && text.to_string().contains("cannot read the disk usage of"), "{text}");
+
     let (up, _) = call(&["status.uptime"]);
     assert!(up["seconds"].as_i64() > Some(0) && up["since_iso"].is_string(), "{up}");
 

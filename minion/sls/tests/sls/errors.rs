@@ -54,7 +54,7 @@ fn a_template_error_is_traced_through_includes_and_macros() {
     );
     assert_compile_error(
         &[a, ("b.sls", "{% import_yaml 'data' as d %}"), ("data", "a: 1\na: 2")],
-        &["b.sls:1: ", "in line 2 of the text"],
+        &["b.sls:1: ", "at line 2 of the text"],
     );
     assert_compile_error(
         &[a, ("b.sls", "{% for i in 'xyz' %}\n{{ i }}: test.nop\n{% endfor %}\nb: c: d")],
@@ -201,7 +201,7 @@ fn a_raised_message_that_imitates_an_engine_error_does_not_get_its_kind() {
 fn the_error_of_a_nested_rendering_loses_a_kind_that_minions_may_read() {
     let error = error_of("{{ salt['slsutil.renderer']('salt://lib') }}");
 
-    assert!(error.message.contains("no secret 'db'"), "{error}");
+    assert!(error.message.contains("secret 'db' does not exist"), "{error}");
     assert_eq!(error.kind, ErrorKind::Other);
 }
 

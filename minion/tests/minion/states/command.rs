@@ -299,7 +299,7 @@ fn errors_name_the_mistake_and_the_remedy() {
     sandbox.assert_fails(
         "state.apply",
         78,
-        &["file_roots: base", "must be a list of absolute paths"],
+        &["file_roots: environment base", "must be a list of absolute paths"],
     );
     sandbox.write("minion.yaml", "file_client: near");
     sandbox.assert_fails("state.apply", 78, &["expected local or remote"]);

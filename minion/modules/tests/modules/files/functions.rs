@@ -65,6 +65,7 @@ fn functions_reject_invalid_or_dangerous_arguments() {
         ("file.find / size=big", "invalid size or age"),
         ("file.find / print=all", "invalid print column"),
         ("file.grep /f x /etc/shadow", "use cmd.run for other options"),
+        ("file.remove f", "Specified file f is not an absolute path"),
         ("file.stats /no", "Path not found: /no"),
         ("file.get_hash /f crc", "unknown hash algorithm"),
         ("file.check_hash /f 12", "invalid file_hash"),
