@@ -210,7 +210,9 @@ mod tests {
         disk.append(&dir.join("log"), b"line\n").expect("append to a new file");
         assert_eq!((mode(&file), mode(&dir.join("log"))), (0o600, 0o600));
         assert_eq!(disk.read(&file, 9).expect("read").as_deref(), Some(b"two three".as_slice()));
-        assert_eq!(disk.read(&file, 8).expect_err("too long").kind(), ErrorKind::FileTooLarge);
+        let error = disk.read(&file, 8).expect_err("too long");
+        assert_eq!(error.kind(), ErrorKind::FileTooLarge);
+        assert!(error.to_string().contains("bytes and was not read; check that it is the right file"), "{error}");
 
         // A temporary file that a crash left behind is not listed.
         std::fs::write(temporary_path(&file), b"torn").expect("a crash left this");

@@ -425,7 +425,8 @@ mod tests {
         assert_eq!(id.to_string().parse(), Ok(id));
         let error = "abc".parse::<ClusterId>().expect_err("too short").to_string();
         assert!(error.contains("invalid cluster id"), "{error}");
-        assert!("zz".repeat(16).parse::<RequestId>().is_err());
+        let error = "zz".repeat(16).parse::<RequestId>().expect_err("not hexadecimal").to_string();
+        assert!(error.contains("invalid request id"), "{error}");
     }
 
     #[test]

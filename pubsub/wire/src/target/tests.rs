@@ -190,7 +190,7 @@ fn limits_on_depth_and_length_are_enforced() {
 
     let deep = error_message(TargetKind::Compound, &nested(TARGET_DEPTH_MAX + 1));
     assert!(
-        deep.contains("position 65 of the target exceeds the nesting limit") && deep.contains("32"),
+        deep.contains("parenthesis at position 65 of the target exceeds the nesting limit of 32"),
         "{deep}"
     );
 
