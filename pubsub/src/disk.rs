@@ -212,7 +212,10 @@ mod tests {
         assert_eq!(disk.read(&file, 9).expect("read").as_deref(), Some(b"two three".as_slice()));
         let error = disk.read(&file, 8).expect_err("too long");
         assert_eq!(error.kind(), ErrorKind::FileTooLarge);
-        assert!(error.to_string().contains("bytes and was not read; check that it is the right file"), "{error}");
+        assert!(
+            error.to_string().contains("bytes and was not read; check that it is the right file"),
+            "{error}"
+        );
 
         // A temporary file that a crash left behind is not listed.
         std::fs::write(temporary_path(&file), b"torn").expect("a crash left this");

@@ -227,7 +227,7 @@ mod tests {
             ("stop many", "invalid number of minions \"many\""),
             ("stop 101%", "invalid number of minions \"101%\""),
             ("thaw 3", "unexpected argument \"3\""),
-            ("mark", "`mark` needs a name"),
+            ("mark", "the command `mark` needs a name"),
             ("job 7", "invalid job id \"7\""),
         ] {
             let error = Order::parse(line).expect_err(line).to_string();

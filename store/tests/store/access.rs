@@ -298,7 +298,10 @@ fn one_token_cannot_use_up_the_limit_of_open_jobs() {
     let refused = (1..=10)
         .find_map(|slot| open_job_as(&mut replica, bearer(1, "ci"), slot, "test.ping", &[1]).err());
     let refused = refused.expect("one token must not get all 10 jobs").to_string();
-    assert!(refused.starts_with("this token has used up its quota of open jobs (5 open"), "{refused}");
+    assert!(
+        refused.starts_with("this token has used up its quota of open jobs (5 open"),
+        "{refused}"
+    );
 
     open_job_as(&mut replica, bearer(3, "ann"), 21, "test.ping", &[1]).unwrap();
     for slot in 31..=34 {
@@ -306,7 +309,10 @@ fn one_token_cannot_use_up_the_limit_of_open_jobs() {
     }
 
     let refused = open_job_as(&mut replica, root(), 35, "test.ping", &[1]).unwrap_err().to_string();
-    assert!(refused.starts_with("the cluster has reached its limit of open jobs (open_jobs_max is 10)"), "{refused}");
+    assert!(
+        refused.starts_with("the cluster has reached its limit of open jobs (open_jobs_max is 10)"),
+        "{refused}"
+    );
 }
 
 #[test]

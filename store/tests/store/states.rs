@@ -542,7 +542,10 @@ fn one_address_cannot_use_up_the_limit_of_pending_keys() {
     let refused =
         (0..10).find_map(|number| replica.run(submit(&format!("x{number}"), "192.0.2.1")).err());
     let refused = refused.expect("one address must not get all 10 pending keys").to_string();
-    assert!(refused.starts_with("this address has used up its quota of pending minion keys (5 pending"), "{refused}");
+    assert!(
+        refused.starts_with("this address has used up its quota of pending minion keys (5 pending"),
+        "{refused}"
+    );
 
     let is_full = |source: &str| replica.tables.check_pending(Some(&source.to_owned())).is_err();
     assert_eq!((["192.0.2.1", "192.0.2.2"].map(is_full)), [true, false]);

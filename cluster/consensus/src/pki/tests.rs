@@ -303,7 +303,8 @@ fn stored_credentials_load_and_a_bad_file_is_named() {
 
         let error = Credentials::load(&disk, dir).expect_err(name).to_string();
         assert!(
-            error.starts_with(&format!("cannot load this master's credentials from data/{name}: ")) && error.lines().count() == 1,
+            error.starts_with(&format!("cannot load this master's credentials from data/{name}: "))
+                && error.lines().count() == 1,
             "{error}"
         );
 

@@ -119,5 +119,10 @@ async fn a_lost_revision_is_not_rebuilt_without_one_of_its_sources() {
 
     let error = fixture.publish(SourceKind::Push, &[("motd", "pushed")]).await.unwrap_err();
 
-    assert!(error.message.starts_with("no master has the files of this environment's `roots` source any more"), "{error}");
+    assert!(
+        error
+            .message
+            .starts_with("no master has the files of this environment's `roots` source any more"),
+        "{error}"
+    );
 }

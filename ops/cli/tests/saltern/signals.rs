@@ -218,7 +218,7 @@ async fn closed_stdout_exits_silently_with_141() {
 }
 
 /// `salt-key` prints a message before and after each change, to stdout or, with JSON output, to
-/// stderr. It must change every key even if nobody reads these messages.
+/// stderr. It must change every key even if no process reads these messages.
 #[tokio::test]
 async fn salt_key_changes_every_key_even_if_its_output_is_closed() {
     let dir = tempfile::tempdir().expect("a directory");

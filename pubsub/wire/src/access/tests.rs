@@ -52,7 +52,10 @@ fn an_invalid_grant_is_refused() {
         (operator(&[""], &["*"]), "1 to 128"),
         (operator(&["*"], &["web 1"]), "invalid pattern \"web 1\" for targets"),
         (operator(&[&long], &["*"]), "1 to 128"),
-        (operator(&["*"], &many), "65 patterns for targets exceed the limit of 64 for a token; use fewer, broader patterns"),
+        (
+            operator(&["*"], &many),
+            "65 patterns for targets exceed the limit of 64 for a token; use fewer, broader patterns",
+        ),
         (
             Grant { role: Role::Admin, ..operator(&[], &["*"]) },
             "role admin cannot have patterns for targets",

@@ -73,7 +73,10 @@ async fn an_invalid_or_expensive_allow_tgt_is_not_stored() {
 
     let expensive = compound(["E@a{9999}"; 400].join(" or ") + " or *");
     let reason = expect_invalid(&mut minion, mine_send(&expensive)).await;
-    assert!(reason.contains("allow_tgt of mine function f: the target is too expensive"), "{reason}");
+    assert!(
+        reason.contains("allow_tgt of mine function f: the target is too expensive"),
+        "{reason}"
+    );
 
     let reason = expect_invalid(&mut minion, mine_send(&compound("web* and"))).await;
     assert!(reason.contains("allow_tgt of mine function f: the target is incomplete"), "{reason}");

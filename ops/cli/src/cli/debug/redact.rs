@@ -208,7 +208,7 @@ mod tests {
             ("saltern_tokens_total 5\n", "saltern_tokens_total 5\n"),
             ("token: x", "token:(redacted)"),
             ("tokens: 5", "tokens: 5"),
-            ("/home/Alice/saltern/m1/CURRENT", "/home/Alice/saltern/m1/CURRENT"),
+            ("/data/Alice/saltern/m1/CURRENT", "/data/Alice/saltern/m1/CURRENT"),
             ("[+] quorum ok\n", "[+] quorum ok\n"),
             ("2026-11-23T00:06:30.290128Z", "2026-11-23T00:06:30.290128Z"),
         ] {

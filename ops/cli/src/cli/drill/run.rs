@@ -480,7 +480,7 @@ mod tests {
         let absent = choose_canaries(&scenario, &arguments(&["x"]), connected, 1)
             .expect_err("absent")
             .to_string();
-        assert!(absent.contains("--canaries x"), "{absent}");
+        assert!(absent.contains("--canaries: minion x is not connected"), "{absent}");
     }
 
     #[test]

@@ -380,7 +380,7 @@ mod tests {
         assert_eq!(describe_minion(&known), "m1, 1.2 ms, version 0.1.0");
         assert_eq!(
             describe_minion(&MinionView { presence: Presence::Unknown, ..known }),
-            "was at m1, version 0.1.0"
+            "last connected to m1, version 0.1.0"
         );
 
         let formatted = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);

@@ -63,23 +63,17 @@ fn parse_commands(line: &str) -> Vec<Vec<String>> {
             }
             (None, '#') if !in_word => break,
             (None, ' ' | '|' | ';' | '&' | '>' | '<') => {
-                if in_word {
-                    commands.last_mut().expect("one").push(std::mem::take(&mut word));
+                // The `2` of `2>` is not an argument, but that of `--uses 2 > file` is.
+                let ended = std::mem::take(&mut word);
+                let is_descriptor = c == '>' && ended == "2";
+                if in_word && !is_descriptor {
+                    commands.last_mut().expect("one").push(ended);
                 }
 
                 in_word = false;
-                match c {
-                    '|' | ';' | '&' => commands.push(Vec::new()),
-                    '>' | '<' => {
-                        // The file name that follows is not an argument, and neither is the `2` of
-                        // `2>`.
-                        let last = commands.last_mut().expect("one");
-                        if last.last().is_some_and(|word| word == "2") {
-                            last.pop();
-                        }
-                        commands.push(Vec::new());
-                    }
-                    _ => {}
+                // The file name after a redirection is not an argument either.
+                if c != ' ' {
+                    commands.push(Vec::new());
                 }
             }
             (None, c) => {
@@ -262,6 +256,7 @@ fn shell_lines_are_split_into_commands_and_words() {
             vec!["saltern-master|init|-c|$LAB/m1.yaml"],
         ),
         ("saltern-master run -c m.yaml 2> log &", vec!["saltern-master|run|-c|m.yaml"]),
+        ("saltern cluster join-token --uses 2 > t", vec!["saltern|cluster|join-token|--uses|2"]),
         ("saltern key list; echo \"exit $?\"", vec!["saltern|key|list"]),
         ("cd x && saltern key list && salt-key -L", vec!["saltern|key|list", "salt-key|-L"]),
         ("sudo saltern doctor", vec!["saltern|doctor"]),
