@@ -97,8 +97,9 @@ pub(super) fn apply(
         AccessCommand::SignOut { session, until } => {
             if until.since(tx.time) > SIGN_OUT_RETENTION_MAX {
                 return Err(CommandError::Invalid(format!(
-                    "cannot sign out of the web UI: the session's expiry time {until} \
-                                 is too far in the future"
+                    "cannot sign out of the web UI: the session's expiry time {until} is more than \
+                     a day ahead of the cluster's clock; check the masters' clocks, and revoke the \
+                     token to end the session"
                 ))
                 .into());
             }

@@ -488,7 +488,7 @@ impl SessionsState {
         let now = self.io.clock.monotonic();
         if !self.limits().attach(served.public_key, now) {
             self.rejections.count_and_report(Reason::AttachRate, served.minion.as_str());
-            return Err("this minion reconnects too often; try again later");
+            return Err("this minion reconnects too often; check whether it keeps restarting");
         }
 
         let accepted = matches!(

@@ -255,6 +255,20 @@ enum JoinAttemptError {
     Refused(ApiError),
 }
 
+/// Describes an error from connecting to a master, which includes the TLS handshake.
+fn describe_connect_error(error: &std::io::Error) -> String {
+    use rustls::CertificateError::{BadSignature, UnknownIssuer};
+
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+            "the master at this address belongs to another cluster than the join token; create a \
+             new token with `saltern cluster join-token`"
+                .to_owned()
+        }
+        Some(_) | None => error.to_string(),
+    }
+}
+
 /// Sends the join request to the master at `address` over TLS, and returns the credentials that it
 /// grants.
 async fn request_grant(
@@ -278,7 +292,7 @@ async fn request_grant(
                 CONNECT_TIMEOUT.as_secs()
             ))
         })?
-        .map_err(|error| try_another(&error))?;
+        .map_err(|error| try_another(&describe_connect_error(&error)))?;
 
     let host = address.to_string();
     let exchange = post_json(stream, &host, "/v1/cluster/join", Some(request_id), request);

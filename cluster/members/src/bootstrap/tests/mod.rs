@@ -269,7 +269,7 @@ async fn a_join_rejects_a_master_with_another_ca() {
     let (served, joined) = tokio::join!(serve, join(&config, &text, &SystemDisk, &SystemEntropy));
 
     let error = joined.expect_err("another CA").to_string();
-    assert!(error.contains("UnknownIssuer"), "{error}");
+    assert!(error.contains("belongs to another cluster than the join token"), "{error}");
     assert!(served.is_err(), "the handshake fails before the token is sent");
     assert!(!dir.exists());
 }
