@@ -36,10 +36,9 @@ const MARKER: &str = "marker";
 const TRIES: usize = 300;
 
 /// The phrases by which a master's answer asks the client to retry.
-const RETRY_PHRASES: [&str; 7] = [
+const RETRY_PHRASES: [&str; 6] = [
     "no quorum",
     "outcome is unknown",
-    "ask another",
     "try another",
     "use another",
     "required voters",

@@ -65,7 +65,7 @@ async fn background_processes_outlive_their_job_unless_it_is_killed_or_times_out
     shell.check_output(&format!("salt minion-1 saltutil.kill_job {jid}"), 0, &["Signal 15"])?;
     check_job_ended(
         shell.retry(&format!(
-            "salt-run jobs.lookup_jid {jid} | grep 'ended by saltutil.kill_job'"
+            "salt-run jobs.lookup_jid {jid} | grep 'killed by saltutil.kill_job'"
         ))?,
     )?;
 
@@ -408,7 +408,7 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
     shell.check_output(
         "saltern job list --minion $(printf %05000d 0)",
         64,
-        &["the glob is blank or too long"],
+        &["it is blank or too long"],
     )?;
     let listed_jobs = run_json(
         "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' \

@@ -276,7 +276,7 @@ async fn check_move_refusals(
         test_cluster,
         &["minion", "move", "mail-*"],
         2,
-        &["no accepted minion matches \"mail-*\"", "was moved"],
+        &["no accepted minion matches \"mail-*\"", "no minions were moved"],
     )?;
 
     let known = ["master \"m9\" not found", &draining, &dead];
