@@ -268,9 +268,12 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
     (action.to_owned(), target)
 }
 
-/// Describes what an operator's token may run and push, as a suffix for an audit entry. Returns an
-/// empty string for other roles.
+/// Describes what a viewer's token may read, or what an operator's token may run and push, as a
+/// suffix for an audit entry. Returns an empty string for a token that only its role limits.
 fn describe_grant_limits(grant: &saltern_wire::access::Grant) -> String {
+    if grant.role == Role::Viewer && !grant.targets.is_empty() {
+        return format!(": read {}", grant.targets.join(", "));
+    }
     if grant.role != Role::Operator {
         return String::new();
     }

@@ -478,6 +478,17 @@ mod audit {
         }
     }
 
+    /// After a restore, the audit log is the only record of what a token was limited to.
+    #[test]
+    fn the_targets_of_a_viewer_are_audited() {
+        let mut replica = replica_with_tokens(&TestStorage::memory());
+        let grant = Grant { targets: vec!["web-*".into(), "db-1".into()], ..Grant::viewer() };
+        replica.run(create_token(9, "support", grant, 60_000)).unwrap();
+
+        let entry = audit_entries(&replica).pop().unwrap();
+        assert!(entry.target.ends_with("viewer: read web-*, db-1"), "{entry:?}");
+    }
+
     #[test]
     fn a_command_without_an_actor_is_audited_under_its_master() {
         let mut replica = replica_with_tokens(&TestStorage::memory());
