@@ -348,10 +348,17 @@ impl Sources {
         }
 
         let who = &reader.actor.name;
-        let message = format!(
-            "{who} is not allowed to read the {tree} tree; ask an admin for a token with --push \
-             {tree}/base"
-        );
+        let remedy = match tree {
+            TreeKind::Files => {
+                "it contains the states of all minions, so ask an admin for a viewer token without \
+                 --target"
+            }
+            TreeKind::Pillar => {
+                "only admins and those who publish pillar can read it, so ask one of them for the \
+                 data that you need"
+            }
+        };
+        let message = format!("{who} is not allowed to read the {tree} tree; {remedy}");
         self.consensus()
             .audit_denied_request(
                 reader.actor.clone(),

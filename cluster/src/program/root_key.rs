@@ -3,7 +3,7 @@
 
 use super::MasterCliError;
 use saltern_config::Config;
-use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey};
+use saltern_consensus::ca::root_key::{FILE_BYTES_MAX, RootKey, check_passphrase};
 use saltern_consensus::pki::Credentials;
 use saltern_consensus::pki::credentials::MASTER_FILE;
 use saltern_members::bootstrap::{self, BootstrapError};
@@ -76,6 +76,9 @@ impl NewRootKey {
         self.require_outside_data_dir(&config.data_dir)?;
         let passphrase = read_passphrase(self.passphrase_file.as_deref(), PassphrasePurpose::New)?;
         bootstrap::require_vacant(&SystemDisk, &config.data_dir)?;
+        check_passphrase(&passphrase)
+            .map_err(|error| MasterCliError::Passphrase(error.to_string()))?;
+
         let root_key = RootKey::generate(&SystemEntropy);
         let written = self.write(&root_key, &passphrase);
         written.map_err(|cause| BootstrapError::RootKey { path: self.root_key.clone(), cause })?;

@@ -64,7 +64,8 @@ pub enum RootKeyError {
     /// The passphrase is too short or too long.
     #[error(
         "the root key's passphrase must be {PASSPHRASE_BYTES_MIN} to {PASSPHRASE_BYTES_MAX} bytes \
-         long, not {found}"
+         long, not {found}; type it at the prompt on a terminal, send it on standard input, or \
+         pass a file that contains it with --passphrase-file"
     )]
     Passphrase {
         /// The length of the passphrase, in bytes.
@@ -189,7 +190,8 @@ impl RootKey {
     }
 }
 
-fn check_passphrase(passphrase: &str) -> Result<(), RootKeyError> {
+/// Checks the length of a passphrase. Fails with `Passphrase` if it is too short or too long.
+pub fn check_passphrase(passphrase: &str) -> Result<(), RootKeyError> {
     let found = passphrase.len();
     let length_ok = (PASSPHRASE_BYTES_MIN..=PASSPHRASE_BYTES_MAX).contains(&found);
     if length_ok { Ok(()) } else { Err(RootKeyError::Passphrase { found }) }
