@@ -3,7 +3,8 @@
 #
 # The files /etc/saltern/master.d/*.yaml are read after this one, in name order. Environment
 # variables (SALTERN_MASTER_ID=…) and flags (--id …) override the files. This file shows the common
-# keys, and reference/configuration.md in the documentation lists all of them.
+# keys, and reference/configuration.md in the documentation lists all of them. The package `saltern`
+# installs the documentation in /usr/share/doc/saltern/.
 
 # This master's name. The default is the host name.
 #id: m1

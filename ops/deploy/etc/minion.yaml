@@ -1,6 +1,7 @@
 # Configuration of saltern-minion. An unknown key is an error, reported with its line number. The
 # files /etc/saltern/minion.d/*.yaml are read after this one. This file shows the common keys, and
-# reference/configuration.md in the documentation lists all of them.
+# reference/configuration.md in the documentation lists all of them. The package `saltern` installs
+# the documentation in /usr/share/doc/saltern/, for example on each master.
 
 # This minion's id. The default is the host name.
 #id: web-1

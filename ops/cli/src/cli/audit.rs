@@ -79,7 +79,7 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
     filters.extend(arguments.since.map(|since| ("within_ms", cast::millis(since).to_string())));
 
     let entries = fetch_entries(&filters, arguments.before, arguments.limit, session).await?;
-    session.screen.show(&Entries(entries))?;
+    session.screen.show_list(&Entries(entries), "No audit entries found.")?;
     Ok(0)
 }
 

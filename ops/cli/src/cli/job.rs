@@ -121,7 +121,7 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
 /// Prints a page of jobs, with a hint on how to get the next page if there is one.
 fn print_job_list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     let next = page.next;
-    session.screen.show(&JobListPage(page))?;
+    session.screen.show_list(&JobListPage(page), "No jobs found.")?;
     if let Some(next) = next {
         session.screen.note(&format!("To list older jobs, add --before {next}"))?;
     }

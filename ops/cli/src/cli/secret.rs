@@ -104,7 +104,8 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
         SecretCommand::List => {
             let response = session.client.get("/v1/secrets", "").await?;
             let secrets = session.unwrap_response(response)?;
-            session.screen.show(&Secrets(secrets))?;
+            let if_empty = "There are no secrets. Store one with `saltern secret set`.";
+            session.screen.show_list(&Secrets(secrets), if_empty)?;
         }
         SecretCommand::Delete { name, yes } => {
             if !yes {

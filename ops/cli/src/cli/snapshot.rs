@@ -9,7 +9,7 @@
 
 use super::{CliError, GlobalOptions};
 use crate::output::table::Table;
-use crate::output::{Format, Printable, Screen, document, nested};
+use crate::output::{Format, Printable, Screen, document, style};
 use crate::termination::termination_signal;
 use saltern_client::connect::Reply;
 use saltern_client::{AttemptError, ClientError};
@@ -135,10 +135,10 @@ pub async fn run(
             }
 
             let bytes = verified.bytes;
-            let sections = verified.sections;
+            let log_index = verified.head.revision;
             let written_by = &verified.written_by;
             screen.write_data(&format!(
-                "{} is intact: {sections} sections, {bytes} bytes, written by {written_by}\n",
+                "{} is intact: log index {log_index}, {bytes} bytes, written by {written_by}\n",
                 file.display()
             ))?;
         }
@@ -327,10 +327,34 @@ impl Printable for ArchiveOutput {
     }
 
     fn nested(&self) -> String {
-        // JSON has the time in microseconds, which people cannot read.
-        let mut facts = self.facts();
-        facts["time"] = self.verified.head.time.to_string().into();
-        nested::text(&facts, nested::ORDERED)
+        let VerifiedArchive { head, end, bytes, written_by, .. } = &self.verified;
+        let count = |name: &str| end.counts.get(name).copied().unwrap_or(0);
+        let contents = format!(
+            "accepted keys: {}, jobs: {}, returns: {}, mine values: {}",
+            count("keys_accepted"),
+            count("jobs"),
+            count("returns"),
+            count("mine_values")
+        );
+        let mut revisions =
+            format!("files: {}, pillar: {}", count("files_revisions"), count("pillar_revisions"));
+        let lacking = count("environments_lacking");
+        if lacking > 0 {
+            revisions += &format!(" (the files of {} are missing)", plural(lacking, "environment"));
+        }
+
+        let summary = [
+            ("file", format!("{} ({bytes} bytes)", self.file.display())),
+            ("time", head.time.to_string()),
+            ("log index", head.revision.to_string()),
+            ("cluster", format!("{} (generation {})", head.cluster, head.generation)),
+            ("CA fingerprint", head.ca.fingerprint().to_string()),
+            ("written by", format!("{written_by}, version {}", head.version)),
+            ("contains", contents),
+            ("revisions", revisions),
+        ];
+        let lines = summary.map(|(name, value)| format!("{name:<16}{}\n", style::sanitize(&value)));
+        lines.concat()
     }
 
     fn table(&self) -> Table {
@@ -375,9 +399,9 @@ mod tests {
         std::fs::write(&file, SMALL).expect("written");
         let verified = verify_archive(&file).expect("the archive is intact");
         let page = ArchiveOutput { file: file.clone(), verified };
-        let text = crate::output::style::strip_colors(&crate::output::text(&page, Format::Nested));
+        let text = style::strip_colors(&crate::output::text(&page, Format::Nested));
         assert!(
-            text.contains("revision:\n    77") && text.contains("written_by:\n    m2"),
+            text.contains("log index       77\n") && text.contains("written by      m2, "),
             "{text}"
         );
 

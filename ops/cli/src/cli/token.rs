@@ -104,7 +104,8 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
         TokenCommand::List => {
             let response = session.client.get("/v1/tokens", "").await?;
             let tokens: Vec<TokenRecord> = session.unwrap_response(response)?;
-            session.screen.show(&Tokens(tokens))?;
+            let if_empty = "There are no API tokens. Create one with `saltern token create`.";
+            session.screen.show_list(&Tokens(tokens), if_empty)?;
         }
         TokenCommand::Revoke { token } => {
             let response =

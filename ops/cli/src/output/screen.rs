@@ -96,6 +96,18 @@ impl Screen {
         self.write_data(&text)
     }
 
+    /// Shows a list like [`Self::show`]. If the list has no items and the format is for people,
+    /// also writes `if_empty` to stderr.
+    ///
+    /// Fails if stdout or stderr cannot be written.
+    pub fn show_list(&mut self, list: &dyn Printable, if_empty: &str) -> io::Result<()> {
+        self.show(list)?;
+        if self.format.is_human_readable() && list.lines().is_empty() {
+            self.note(if_empty)?;
+        }
+        Ok(())
+    }
+
     /// Writes `text` to stdout and flushes it. If colours are disabled, they are stripped from the
     /// human-readable formats. The other formats have no colours and are written unchanged.
     ///

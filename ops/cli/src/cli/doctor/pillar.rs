@@ -117,8 +117,8 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
     // Warn about secrets that a master which was since removed may know.
     if !old_secrets.is_empty() {
         let text = format!(
-            "these secrets are older than the cluster encryption key, so any master that was \
-             removed since may know them: {}",
+            "these secrets were set before a master was removed, a backup was restored or the \
+             cluster encryption key was rotated, so a former master's disk may reveal them: {}",
             old_secrets.join(", ")
         );
 
@@ -126,7 +126,8 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             "secrets",
             "cluster",
             text,
-            "give each of these secrets a new value with `saltern secret set NAME`",
+            "give each a new value with `saltern secret set NAME`; if nobody else can get at the \
+             old disks, set the same value again to clear this warning",
         ));
     }
 

@@ -40,7 +40,7 @@ const VARYING_VALUES: [(&str, &str); 7] = [
     // Job ids, revisions, cluster ids and fingerprints.
     (r"\b[0-9a-f]{12,}\b", "<id>"),
     (r"\blog index \d+", "log index <number>"),
-    (r"\b\d+ (bytes|sections)\b", "<number> $1"),
+    (r"\b\d+ bytes\b", "<number> bytes"),
     // The reader of the pages is called ada. In the test's namespace, the user is root.
     (r"\b(ada|root)$", "<user>"),
 ];
