@@ -50,6 +50,8 @@ pub(crate) struct OpenJob {
     pub(crate) partial: RoaringBitmap,
     /// The number of minions that have returned a result.
     pub(crate) returned: u32,
+    /// The minions whose return is a failure.
+    pub(crate) failed: RoaringBitmap,
     /// The minions that are queued and may not accept the job yet. It is empty unless the job is a
     /// batch job or a deployment.
     pub(crate) queued: RoaringBitmap,
@@ -336,6 +338,7 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
         accepted: RoaringBitmap::new(),
         partial: returns::incomplete(kv, jid)?,
         returned: 0,
+        failed: RoaringBitmap::new(),
         waiting: RoaringBitmap::new(),
         queued: RoaringBitmap::new(),
         status,
@@ -363,7 +366,11 @@ fn load_open_job(kv: &Arc<dyn Kv>, jid: JobId, status: JobStatus) -> Result<Open
             Progress::Accepted => {
                 open.accepted.insert(ordinal.0);
             }
-            Progress::Returned | Progress::Failed | Progress::Interrupted => open.returned += 1,
+            Progress::Returned => open.returned += 1,
+            Progress::Failed | Progress::Interrupted => {
+                open.returned += 1;
+                open.failed.insert(ordinal.0);
+            }
             // A queued minion has no progress row, so this status is never stored.
             Progress::Held => {
                 return Err(StoreError::corrupt(

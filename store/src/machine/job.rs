@@ -136,6 +136,7 @@ pub(super) fn open(
         accepted: empty_set(),
         partial: empty_set(),
         returned: 0,
+        failed: empty_set(),
         status: JobStatus::default(),
         deferred_at: None,
         batch,
@@ -312,6 +313,7 @@ pub(super) fn put_result(
     if let Some(open) = tx.index.open.get_mut(&jid) {
         batch::remove_minion(&mut tx.overlay, open, jid, ordinal, tx.time);
         open.returned += 1;
+        track_failure(&mut open.failed, ordinal, progress);
         if progress != Progress::Returned {
             batch::handle_minion_failure(tx, jid);
         }
@@ -319,10 +321,41 @@ pub(super) fn put_result(
     }
 
     // This is a late return for a closed job.
-    if let Some(end) = job::get_end(&tx.overlay, jid)? {
-        job::put_end(&mut tx.overlay, jid, JobEndRow { returned: end.returned + 1, ..end });
+    if let Some(mut end) = job::get_end(&tx.overlay, jid)? {
+        end.returned += 1;
+        track_failure(&mut end.failed, ordinal, progress);
+        job::put_end(&mut tx.overlay, jid, &end);
     }
     Ok(())
+}
+
+/// Records `progress` as the result of a return that replaces the minion's earlier refusal. The
+/// refusal was already counted as a return.
+///
+/// Fails if the row of a closed job cannot be read.
+pub(super) fn replace_result(
+    tx: &mut Transaction<'_>,
+    jid: JobId,
+    ordinal: Ordinal,
+    progress: Progress,
+) -> Result<(), StoreError> {
+    put_progress(tx, jid, ordinal, progress);
+    if let Some(open) = tx.index.open.get_mut(&jid) {
+        track_failure(&mut open.failed, ordinal, progress);
+    } else if let Some(mut end) = job::get_end(&tx.overlay, jid)? {
+        track_failure(&mut end.failed, ordinal, progress);
+        job::put_end(&mut tx.overlay, jid, &end);
+    }
+    Ok(())
+}
+
+/// Updates a job's set of `failed` minions for a return with the result `progress`.
+fn track_failure(failed: &mut RoaringBitmap, ordinal: Ordinal, progress: Progress) {
+    if progress == Progress::Returned {
+        failed.remove(ordinal.0);
+    } else {
+        failed.insert(ordinal.0);
+    }
 }
 
 /// Advances a job after it stopped waiting for a minion, and closes the job if it waits for no more
@@ -342,11 +375,13 @@ pub(super) fn close_if_done(tx: &mut Transaction<'_>, jid: JobId) -> Result<(), 
 
     // Close the job: record its end, cancel its timers and start its retention period.
     let Some(open) = tx.index.remove_open(jid) else { return Ok(()) };
-    job::put_end(
-        &mut tx.overlay,
-        jid,
-        JobEndRow { done: tx.time, returned: open.returned, ending: open.status.end_reason },
-    );
+    let end = JobEndRow {
+        done: tx.time,
+        returned: open.returned,
+        ending: open.status.end_reason,
+        failed: open.failed.clone(),
+    };
+    job::put_end(&mut tx.overlay, jid, &end);
     timeline::delete(&mut tx.overlay, TimerKind::AcceptDeadline, open.expires, &jid.to_bytes());
     batch::cancel_timers(&mut tx.overlay, &open, jid);
     timeline::put(&mut tx.overlay, TimerKind::Retention, tx.time, &jid.to_bytes());

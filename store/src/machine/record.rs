@@ -236,7 +236,7 @@ fn record_complete_return(
     }
 
     // If a return is already stored, it can only be an earlier refusal to run the job. That refusal
-    // was counted as the minion's return, so only the progress changes now.
+    // was counted as the minion's return, so only the result changes now.
     let had_refused =
         !job::awaits_return(tx, jid, ordinal) && returns::get(&tx.overlay, jid, ordinal)?.is_some();
     let row = ReturnRow {
@@ -248,7 +248,7 @@ fn record_complete_return(
     };
     returns::put(&mut tx.overlay, jid, ordinal, &row);
     if had_refused {
-        job::put_progress(tx, jid, ordinal, progress_of(&outcome));
+        job::replace_result(tx, jid, ordinal, progress_of(&outcome))?;
     } else {
         job::put_result(tx, jid, ordinal, progress_of(&outcome))?;
     }

@@ -67,7 +67,7 @@ impl Encoded for JobStatusRow {
 }
 
 /// The summary of a finished job, which no longer waits for any minion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JobEndRow {
     /// The logical time at which the job finished.
     pub(crate) done: LogicalTime,
@@ -77,6 +77,10 @@ pub(crate) struct JobEndRow {
     /// course.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ending: Option<EndReason>,
+    /// The ordinals (numeric ids) of the minions whose return is a failure, including late returns.
+    #[serde(default, skip_serializing_if = "RoaringBitmap::is_empty")]
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) failed: RoaringBitmap,
 }
 
 impl Encoded for JobEndRow {
@@ -181,9 +185,9 @@ pub(crate) fn get_end(read: &impl Read, jid: JobId) -> Result<Option<JobEndRow>,
 }
 
 /// Stores the summary of a finished job, and removes the job from the open jobs.
-pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: JobEndRow) {
+pub(crate) fn put_end(overlay: &mut Overlay, jid: JobId, row: &JobEndRow) {
     overlay.delete(Table::OpenJobs, key(jid));
-    overlay.put(Table::JobEnds, key(jid), saltern_wire::encode(&row));
+    overlay.put(Table::JobEnds, key(jid), saltern_wire::encode(row));
 }
 
 /// Returns the range of row keys that covers the jobs `first` to `last` inclusive, in any table

@@ -64,6 +64,8 @@ pub struct JobSummary {
     pub targeted: u32,
     /// The number of minions that have returned a result.
     pub returned: u32,
+    /// The ordinals (numeric ids) of the minions whose return is a failure.
+    pub failed: RoaringBitmap,
     /// The time at which the last minion reached a final state, or `None` while a return is
     /// outstanding.
     pub done: Option<LogicalTime>,
@@ -146,6 +148,17 @@ impl Tables {
                 done: job::get_end(&live.kv, *jid)?.map(|end| end.done),
                 batch,
             }))
+        })
+    }
+
+    /// Returns the ordinals (numeric ids) of the minions whose return for the job `jid` is a
+    /// failure. The set is empty if the job is not stored.
+    ///
+    /// Fails if the tables cannot be read.
+    pub fn failed_minions(&self, jid: &JobId) -> Result<RoaringBitmap, StoreError> {
+        self.read_checked(|live| match live.index.open.get(jid) {
+            Some(open) => Ok(open.failed.clone()),
+            None => Ok(job::get_end(&live.kv, *jid)?.map(|end| end.failed).unwrap_or_default()),
         })
     }
 
@@ -435,10 +448,10 @@ fn summary(
     jid: JobId,
     row: job::JobRow,
 ) -> Result<JobSummary, StoreError> {
-    let (returned, done) = match index.open.get(&jid) {
-        Some(open) => (open.returned, None),
+    let (returned, failed, done) = match index.open.get(&jid) {
+        Some(open) => (open.returned, open.failed.clone(), None),
         None => match job::get_end(kv, jid)? {
-            Some(end) => (end.returned, Some(end.done)),
+            Some(end) => (end.returned, end.failed, Some(end.done)),
             None => {
                 return Err(StoreError::corrupt(
                     format!("the stored job {jid}"),
@@ -456,6 +469,7 @@ fn summary(
         opened: row.opened,
         targeted,
         returned,
+        failed,
         done,
         batch,
     })

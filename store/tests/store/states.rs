@@ -9,7 +9,7 @@ use crate::world::{
 use saltern_store::command::{Command, CommandError, Effect, JobCommand, KeyCommand, Reply};
 use saltern_store::kv::memory::MemoryEngine;
 use saltern_store::{Payload, StoreError, StoreHealth, Tables};
-use saltern_wire::job::{OutcomeKind, Progress, ReturnPart, ReturnVerdict};
+use saltern_wire::job::{Outcome, OutcomeKind, Progress, ReturnPart, ReturnVerdict};
 use saltern_wire::limits::RETURN_PART_BYTES_MAX;
 use saltern_wire::{JobId, LogicalTime, Ordinal, RequestId};
 use serde_json::json;
@@ -525,6 +525,41 @@ fn pages_of_jobs_come_newest_first() {
 
     let done = &replica.tables.jobs(Some(jids[3]), 1, false).unwrap()[0];
     assert_eq!((done.targeted, done.returned, done.done.is_some()), (2, 2, true));
+}
+
+#[test]
+fn the_job_list_tracks_the_minions_that_failed() {
+    let storage = TestStorage::memory();
+    let mut replica = TestReplica::new(&storage);
+    replica.enrol(&["a", "b", "c", "d", "e"]);
+    let jid = replica.open_job(0, &[1, 2, 3, 4, 5]);
+
+    // Records a return, and returns the minions that the job list then reports as failed.
+    let record = |replica: &mut TestReplica, ordinal, kind, success| {
+        let outcome = Outcome { kind, ..outcome("x", success) };
+        replica.run(record_return(ordinal, return_parts(jid, &outcome))).unwrap();
+        let failed = replica.tables.jobs(None, 1, false).unwrap().remove(0).failed;
+        assert_eq!(replica.tables.failed_minions(&jid).unwrap(), failed);
+        failed.iter().collect::<Vec<u32>>()
+    };
+    assert_eq!(record(&mut replica, 1, OutcomeKind::Finished, false), [1]);
+    assert_eq!(record(&mut replica, 2, OutcomeKind::Refused, false), [1, 2]);
+    assert_eq!(record(&mut replica, 3, OutcomeKind::Refused, false), [1, 2, 3]);
+
+    // A result replaces a refusal.
+    assert_eq!(record(&mut replica, 2, OutcomeKind::Finished, true), [1, 3]);
+
+    // The failures of an open job survive a restart.
+    drop(replica.tables);
+    replica.tables = storage.open_tables();
+    assert_eq!(record(&mut replica, 4, OutcomeKind::Finished, true), [1, 3]);
+
+    // The job expires on the last minion and closes. Late returns still count.
+    replica.advance_seconds(600);
+    replica.run(Command::Tick).unwrap();
+    assert!(replica.tables.open_jobs().is_empty());
+    assert_eq!(record(&mut replica, 5, OutcomeKind::Interrupted, false), [1, 3, 5]);
+    assert_eq!(record(&mut replica, 3, OutcomeKind::Finished, true), [1, 5]);
 }
 
 #[test]

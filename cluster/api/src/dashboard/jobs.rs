@@ -45,6 +45,9 @@ pub struct ListParameters {
     /// Whether to list only open jobs.
     #[serde(default)]
     active: bool,
+    /// Whether to list only jobs that failed on at least one minion.
+    #[serde(default)]
+    failed: bool,
     /// The last job of the previous page. Only older jobs are listed.
     before: Option<JobId>,
 }
@@ -61,6 +64,7 @@ pub async fn list(
         limit: Some(JOBS_PER_PAGE),
         before: parameters.before,
         active: parameters.active,
+        failed: parameters.failed,
         ..job::JobListQuery::default()
     };
 
@@ -87,9 +91,12 @@ pub(super) fn list_body(
     now: LogicalTime,
 ) -> Markup {
     let only_open = parameters.active;
+    let only_failed = parameters.failed;
+    let is_unfiltered = !only_open && !only_failed;
     let older_jobs = page.next.map(|jid| {
         let path = Path::new("/ui/jobs").query("before", jid);
-        if only_open { path.query("active", "true") } else { path }
+        let path = if only_open { path.query("active", "true") } else { path };
+        if only_failed { path.query("failed", "true") } else { path }
     });
 
     // A leading `~` hides the column on narrow screens.
@@ -113,10 +120,15 @@ pub(super) fn list_body(
         }
         ul class="choice" aria-label="Job filter" {
             li {
-                a href="/ui/jobs" aria-current=[(!only_open).then_some("true")] { "All" }
+                a href="/ui/jobs" aria-current=[is_unfiltered.then_some("true")] { "All" }
             }
             li {
                 a href="/ui/jobs?active=true" aria-current=[only_open.then_some("true")] { "Open" }
+            }
+            li {
+                a href="/ui/jobs?failed=true" aria-current=[only_failed.then_some("true")] {
+                    "Failed"
+                }
             }
         }
         (live_section("jobs", list))
@@ -155,13 +167,17 @@ fn command_line(job: &JobSummary) -> String {
     line
 }
 
-/// Renders the state of a job as a whole.
+/// Renders the state of a job as a whole, with the number of minions on which it failed.
 fn job_badge(job: &JobSummary) -> Markup {
     let is_paused = job.batch.is_some_and(|batch| batch.status.paused);
+    let failures = (job.failed > 0).then(|| badge(Tone::Bad, format!("{} failed", job.failed)));
 
     match job.state {
-        JobState::Open if is_paused => badge(Tone::Warn, "paused"),
-        JobState::Open => badge(Tone::Busy, "open"),
+        JobState::Open => html! {
+            @if is_paused { (badge(Tone::Warn, "paused")) } @else { (badge(Tone::Busy, "open")) }
+            @if let Some(failures) = failures { " " (failures) }
+        },
+        JobState::Done if job.failed > 0 => failures.unwrap_or_default(),
         JobState::Done if job.returned < job.targeted => badge(Tone::Warn, "done, returns missing"),
         JobState::Done => badge(Tone::Good, "done"),
     }

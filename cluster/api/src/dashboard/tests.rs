@@ -199,6 +199,7 @@ fn job_summary(text: &str) -> JobSummary {
         state: JobState::Open,
         targeted: 2,
         returned: 1,
+        failed: 1,
         batch: None,
     }
 }
@@ -553,4 +554,20 @@ fn a_user_is_offered_only_the_actions_of_their_role() {
     let navigation = |role| empty_page.render(Some(&user(role)), &[]).into_string();
     assert!(navigation(Role::Operator).contains("/ui/run"));
     assert!(!navigation(Role::Viewer).contains("/ui/run"));
+}
+
+#[test]
+fn a_job_with_failures_is_not_shown_as_done() {
+    let list = |state, failed| {
+        let job = JobSummary { state, returned: 2, failed, ..job_summary("x") };
+        let page = JobPage { jobs: vec![job], next: None };
+        jobs::list_body(&viewer("alice"), &page, &Default::default(), NOW).into_string()
+    };
+
+    let failed = list(JobState::Done, 2);
+    assert!(failed.contains("2 failed") && !failed.contains("state good"), "{failed}");
+    let open = list(JobState::Open, 1);
+    assert!(open.contains("1 failed") && open.contains("state busy"), "{open}");
+    let succeeded = list(JobState::Done, 0);
+    assert!(succeeded.contains("state good") && !succeeded.contains("state bad"), "{succeeded}");
 }

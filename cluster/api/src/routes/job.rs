@@ -68,6 +68,10 @@ pub struct JobListQuery {
     /// Whether to return only jobs that have not ended.
     #[serde(default)]
     pub(crate) active: bool,
+    /// Whether to return only jobs that failed on at least one minion. With `minion`, the job must
+    /// have failed on a matching minion.
+    #[serde(default)]
+    pub(crate) failed: bool,
     /// Only jobs that target a minion whose id matches this glob.
     pub(crate) minion: Option<String>,
     /// Only jobs whose function matches this glob.
@@ -162,15 +166,22 @@ pub async fn list(
             .map(|glob| matching_minions(tables, glob, &operator))
             .transpose()?;
         let readable = operator.readable_ordinals(tables);
-
-        // The counts include former minions, as they do when a single job is shown.
-        let counted = readable
-            .is_some()
-            .then(|| tables.ordinals_ever(|id| Ok::<_, HttpError>(operator.can_read(id))))
-            .transpose()?;
+        let counted = counted_minions(tables, &operator)?;
         job_page(tables, matching.or(readable).as_ref(), counted.as_ref(), &query, limit)
     })
     .await
+}
+
+/// Returns the ordinals (dense numeric ids) of the current and former minions that a job's counts
+/// include for `operator`, or `None` if the operator may read all minions.
+fn counted_minions(
+    tables: &Tables,
+    operator: &Operator,
+) -> Result<Option<RoaringBitmap>, HttpError> {
+    if operator.scope.is_unrestricted() {
+        return Ok(None);
+    }
+    tables.ordinals_ever(|id| Ok(operator.can_read(id))).map(Some)
 }
 
 /// Returns the ordinals (dense numeric ids) of the current and former minions that match `glob` and
@@ -185,8 +196,9 @@ fn matching_minions(
 }
 
 /// Returns up to `limit` jobs that match `query`, newest first, with the cursor for the next page.
-/// If `minions` is given, only jobs that target at least one of them are included. If `counted` is
-/// given, the numbers of targeted and returned minions include only those minions.
+/// If `minions` is given, only jobs that target at least one of them are included, and only their
+/// failures satisfy `query.failed`. If `counted` is given, the numbers of targeted, returned and
+/// failed minions include only those minions.
 ///
 /// The page is shorter if it reaches the limit on its size, or on the number of jobs or progress
 /// rows scanned.
@@ -221,8 +233,9 @@ fn job_page(
                 return Ok(JobPage { jobs, next: None });
             }
 
-            // Skip jobs that fail any of the filters.
-            if minions.is_some_and(|minions| minions.is_disjoint(&job.job.targets))
+            // Skip jobs that do not pass all filters.
+            let relevant = if query.failed { &job.failed } else { &job.job.targets };
+            if minions.map_or(relevant.is_empty(), |minions| minions.is_disjoint(relevant))
                 || !function_filter
                     .as_mut()
                     .map_or(Ok(true), |filter| filter.matches(&job.job.function))?
@@ -251,13 +264,15 @@ fn job_page(
     }
 }
 
-/// Reduces the numbers of targeted and returned minions in `job` to the minions in `counted`.
+/// Reduces the targeted, returned and failed minions of `job` to the minions in `counted`.
 /// Returns an upper bound on the number of progress rows that it read for this.
 fn restrict_counts(
     tables: &Tables,
     job: &mut Held,
     counted: &RoaringBitmap,
 ) -> Result<u64, HttpError> {
+    job.failed &= counted;
+
     let targets = &job.job.targets;
     if targets.is_subset(counted) {
         return Ok(0);
@@ -321,7 +336,18 @@ pub(crate) async fn view(
 ) -> ApiResult<JobView> {
     let jid: JobId = jid.parse()?;
     api.read_unpinned(move |api, tables| match job_view(tables, &api.presence, jid, &returns) {
-        Ok(view) => operator.filter_job(view.ok_or_else(|| no_such_job(jid))?),
+        Ok(view) => {
+            let mut view = operator.filter_job(view.ok_or_else(|| no_such_job(jid))?)?;
+
+            // The view may hold only one page of returns, so its failures cannot be counted there.
+            if view.summary.failed > 0
+                && let Some(counted) = counted_minions(tables, &operator)?
+            {
+                let failed = tables.failed_minions(&jid)?.intersection_len(&counted);
+                view.summary.failed = cast::saturating::<u32>(failed).min(view.summary.returned);
+            }
+            Ok(view)
+        }
         Err(ViewError::Store(error)) => Err(error.into()),
         Err(large @ ViewError::Large { .. }) => {
             Err(HttpError::new(ApiErrorCode::Invalid, large.to_string()))
@@ -392,6 +418,7 @@ fn summary(stored: Held) -> JobSummary {
         state: if stored.done.is_some() { JobState::Done } else { JobState::Open },
         targeted: stored.targeted,
         returned: stored.returned,
+        failed: cast::saturating::<u32>(stored.failed.len()),
         batch: stored.batch,
     }
 }

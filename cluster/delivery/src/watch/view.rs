@@ -67,6 +67,7 @@ pub fn job_view(
     selection: &Returns,
 ) -> Result<Option<JobView>, ViewError> {
     let Some(stored) = tables.job(&jid)? else { return Ok(None) };
+    let failed = tables.failed_minions(&jid)?;
     let master_list = master_list_of(tables);
 
     // Read the progress before the returns. A minion that returns in between is then still found
@@ -106,6 +107,7 @@ pub fn job_view(
         opened: stored.opened,
         targeted: cast::saturating::<u32>(stored.expected.len()),
         returned: cast::saturating::<u32>(minions.len() - missing_minions.len()),
+        failed,
         done: stored.done,
         batch: stored.batch,
         job: stored.job,
@@ -174,7 +176,7 @@ fn read_returns(
 /// Builds the summary of a job for a list, and returns it with the id of the master at which the
 /// job was submitted.
 pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
-    let JobSummaryRecord { jid, job, opened, targeted, returned, done, batch } = record;
+    let JobSummaryRecord { jid, job, opened, targeted, returned, failed, done, batch } = record;
     let summary = JobSummary {
         jid: *jid,
         function: job.function.clone(),
@@ -186,6 +188,7 @@ pub fn summary(record: &JobSummaryRecord) -> (JobSummary, MasterId) {
         state: if done.is_some() { JobState::Done } else { JobState::Open },
         targeted: *targeted,
         returned: *returned,
+        failed: cast::saturating::<u32>(failed.len()),
         batch: *batch,
     };
     (summary, job.master)

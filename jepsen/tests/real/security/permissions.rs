@@ -11,7 +11,7 @@ use saltern_jepsen::real::{RealCluster, RealClusterOptions, describe_output};
 use saltern_lab::fleet::jobs;
 use saltern_wire::JobId;
 use saltern_wire::access::proof::{ChannelBinding, EXPORTER_LABEL, TokenProof};
-use saltern_wire::api::JobState;
+use saltern_wire::api::{JobPage, JobState};
 use saltern_wire::job::Progress;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -137,6 +137,47 @@ async fn the_job_list_counts_only_readable_minions() -> anyhow::Result<()> {
 
     let list = text(&saltern(&test_cluster, 0, &token, &["job", "list", "-o", "table"])?);
     ensure!(list.matches(" 1/1 ").count() >= 2 && !list.contains("/2 "), "{list}");
+    Ok(())
+}
+
+/// Checks the API's count of failed minions and its filter, for an administrator and for a token
+/// that can read only one of the two minions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_jobs_are_listed_only_for_matching_and_readable_minions() -> anyhow::Result<()> {
+    let test_cluster = RealCluster::start(1, 2).await?;
+    let shell = Shell::of(&test_cluster)?;
+
+    // The jobs fail on no minion, on both, and on one, because only one can create the directory.
+    let dir = tempfile::tempdir()?;
+    let mkdir = format!("saltern run '*' cmd.run 'mkdir {}/once' -o json", dir.path().display());
+    shell.run("saltern run '*' test.ping")?;
+    shell.run("saltern run '*' test.false; test $? = 1")?;
+    let run: serde_json::Value =
+        serde_json::from_str(&shell.run(&format!("{mkdir}; test $? = 1"))?)?;
+    let winner =
+        if run["returns"]["minion-1"]["success"] == true { "minion-1" } else { "minion-2" };
+    let token = create_token(&test_cluster, &["eve", "--role", "viewer", "--target", winner])?;
+
+    let failures = |page: &str| {
+        let page: JobPage = serde_json::from_str(page)?;
+        anyhow::Ok(page.jobs.iter().map(|job| job.failed).collect::<Vec<_>>())
+    };
+    let as_admin =
+        |filter: &str| failures(&shell.run(&format!("saltern job list -o json {filter}"))?);
+    assert_eq!(as_admin("")?, [1, 2, 0]);
+    assert_eq!(as_admin("--failed")?, [1, 2]);
+    assert_eq!(as_admin(&format!("--failed --minion {winner}"))?, [2]);
+
+    let as_eve =
+        |arguments: &[&str]| anyhow::Ok(text(&saltern(&test_cluster, 0, &token, arguments)?));
+    assert_eq!(failures(&as_eve(&["job", "list", "-o", "json"])?)?, [0, 1, 0]);
+    assert_eq!(failures(&as_eve(&["job", "list", "-o", "json", "--failed"])?)?, [1]);
+
+    // The view of a single job counts in the same way.
+    let path = format!("/v1/jobs/{}?after=0", run["jid"].as_str().context("a jid")?);
+    let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {}", token.trim());
+    let response = raw_http_request(&test_cluster, &head, "").await?;
+    ensure!(response.contains(r#""returned":1,"failed":0"#), "{response}");
     Ok(())
 }
 

@@ -26,7 +26,7 @@ pub enum JobCommand {
     /// List jobs, newest first
     #[command(
         after_help = "Examples:\n  saltern job list --limit 20 -o table\n  saltern job list \
-                            --minion web-2 --since 12h"
+                            --failed --minion web-2 --since 12h"
     )]
     List {
         /// The maximum number of jobs to list
@@ -51,7 +51,7 @@ pub enum JobCommand {
     },
     /// Explain why a job failed on some minions, or why they have not returned
     ///
-    /// The command lists each failed minion with its exit code and the reason, such as the states
+    /// The command lists each failed minion with its return code and the reason, such as the states
     /// that failed, and then each minion that has not returned. If you name a minion, the command
     /// shows each step of the job on that minion.
     #[command(after_help = "Examples:\n  saltern job why 20261123000630290107\n  saltern job why \
@@ -186,6 +186,7 @@ fn arguments(job: &JobSummary) -> Vec<Value> {
 fn summary_fields(job: &JobSummary) -> Map {
     let entries = json!({
         "Arguments": arguments(job),
+        "Failed": job.failed,
         "Function": job.function,
         "Returned": format!("{} of {}", job.returned, job.targeted),
         "StartTime": start_time(job.opened),
@@ -247,14 +248,26 @@ impl Printable for JobListPage {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["JID", "FUNCTION", "TARGET", "STATE", "RETURNED", "USER"]);
+        let mut table = Table::new(&[
+            "JID",
+            "SUBMITTED",
+            "FUNCTION",
+            "TARGET",
+            "STATE",
+            "RETURNED",
+            "FAILED",
+            "USER",
+        ]);
         for job in &self.0.jobs {
             table.row([
                 job.jid.to_string(),
+                // The first 19 characters are the time without fractions of a second.
+                format!("{:.19}Z", job.opened.to_string()),
                 job.function.clone(),
                 job.target.to_string(),
                 batch::state_label(job).into(),
                 format!("{}/{}", job.returned, job.targeted),
+                job.failed.to_string(),
                 job.user.clone(),
             ]);
         }
@@ -352,7 +365,7 @@ impl Printable for JobDetailsPage {
 pub(super) struct Problem {
     #[serde(flatten)]
     status: MissingMinion,
-    /// The exit code of the failed function. Absent if the minion has not returned.
+    /// The return code of the failed function. Absent if the minion has not returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     retcode: Option<i32>,
 }
@@ -381,7 +394,7 @@ impl Printable for ProblemsPage {
         let entry = |Problem { status, retcode }: &Problem| {
             let state = progress_word(status.state);
             let text = match retcode {
-                Some(retcode) => format!("{state} with exit code {retcode}\n{}", status.reason),
+                Some(retcode) => format!("{state} with return code {retcode}\n{}", status.reason),
                 None => format!("{state}: {}", status.reason),
             };
             nested::entry(status.minion.as_str(), &text.into(), nested::SALT)
@@ -390,7 +403,7 @@ impl Printable for ProblemsPage {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["MINION", "STATE", "RETCODE", "REASON"]);
+        let mut table = Table::new(&["MINION", "STATE", "RETURN CODE", "REASON"]);
         for Problem { status, retcode } in &self.0 {
             table.row([
                 status.minion.to_string(),
@@ -474,6 +487,7 @@ mod tests {
             state: JobState::Open,
             targeted: 2,
             returned: 1,
+            failed: 1,
             batch: None,
         }
     }
@@ -485,6 +499,8 @@ mod tests {
     ----------
     Arguments:
         - 20261123000523274339
+    Failed:
+        1
     Function:
         saltutil.find_job
     Returned:
@@ -504,8 +520,10 @@ mod tests {
         assert_eq!(style::strip_colors(&text(&page, Format::Nested)), expect);
 
         let columns = "\
-JID                   FUNCTION           TARGET       STATE  RETURNED  USER
-20261123000528429535  saltutil.find_job  web-a,web-b  open   1/2       root
+JID                   SUBMITTED             FUNCTION           TARGET       STATE  RETURNED  \
+FAILED  USER
+20261123000528429535  2026-11-23T00:05:28Z  saltutil.find_job  web-a,web-b  open   1/2       \
+1       root
 ";
         assert_eq!(text(&page, Format::Table), columns);
     }

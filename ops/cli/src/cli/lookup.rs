@@ -25,6 +25,10 @@ pub struct JobFilter {
     /// List only jobs older than this job; use it to get the next page
     #[arg(long, value_name = "JID")]
     pub before: Option<JobId>,
+    /// List only jobs that failed on at least one minion. With --minion, the job must have failed
+    /// on a matching minion
+    #[arg(long)]
+    pub failed: bool,
     /// List only jobs that target a minion whose id matches this glob
     #[arg(long, value_name = "GLOB")]
     pub minion: Option<String>,
@@ -96,6 +100,7 @@ pub async fn fetch_jobs(
         let parameters = [
             ("limit", Some((count - listed.jobs.len()).min(PAGE_MAX).to_string())),
             ("before", listed.next.map(|jid| jid.to_string())),
+            ("failed", filter.failed.then(|| "true".to_owned())),
             ("minion", filter.minion.clone()),
             ("function", filter.function.clone()),
             ("user", filter.user.clone()),
@@ -135,6 +140,8 @@ pub async fn fetch_job(jid: JobId, session: &mut Session) -> Result<JobView, Cli
     // The first page may list a minion as missing whose return arrived in a later page.
     view.missing.retain(|missing| !view.returns.contains_key(&missing.minion));
     view.summary.returned = cast::saturating::<u32>(view.returns.len());
+    let failures = view.returns.values().filter(|result| !result.success);
+    view.summary.failed = cast::saturating::<u32>(failures.count());
     Ok(view)
 }
 

@@ -46,7 +46,7 @@ async fn with_failure(value: Value, retcode: i32, arguments: &[&str]) -> CliOutp
 async fn job_why_names_failed_minions_with_exit_code_and_reason() {
     with_failure(state_run(), 2, &["job", "why", JID]).await.assert_code_and_stdout(
         0,
-        "web-b:\n    failed with exit code 2\n    app.sls:4: conf (file.managed): No parent\n",
+        "web-b:\n    failed with return code 2\n    app.sls:4: conf (file.managed): No parent\n",
     );
 
     let output = with_failure(json!("disk full"), 3, &["job", "why", JID, "-o", "json"]).await;

@@ -249,6 +249,10 @@ pub struct JobSummary {
     pub targeted: u32,
     /// The number of minions that have returned, successfully or not.
     pub returned: u32,
+    /// The number of minions that have returned a failure. This includes minions that refused the
+    /// job or were interrupted, but not minions that have not returned.
+    #[serde(default)]
+    pub failed: u32,
     /// The options and progress of the batch. Absent unless the job runs in a batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<BatchView>,

@@ -241,6 +241,7 @@ fn jobs_without_arguments(page: &JobPage) -> Value {
             "state": job.state,
             "targeted": job.targeted,
             "returned": job.returned,
+            "failed": job.failed,
             "batch": job.batch,
         })
     };
