@@ -123,7 +123,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config} --id localhost"),
         78,
-        &["localhost is the default name"],
+        &["cannot use localhost as the minion id"],
     )?;
 
     // A minion that has enrolled under its real host name keeps that id when the name is lost.

@@ -177,7 +177,7 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
         .await
         .context("the connection limit is not per user")??;
     ensure!(
-        other.contains(&format!("user {USER} may not")),
+        other.contains(&format!("uid {USER} is not allowed")),
         "the other user got no reply: {other}"
     );
     Ok(())
