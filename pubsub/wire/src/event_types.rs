@@ -295,14 +295,6 @@ pub const EVENT_TYPES: &[EventType] = &[
         fields: &[NOTICE_KIND, THIS_MASTER],
     },
     EventType {
-        tag: "saltern/notice/session_rate",
-        salt_tag: None,
-        source: Source::Master,
-        description: "This master is slowing down a minion that sends too many messages. The \
-                      event is sent at most once a minute for each minion.",
-        fields: &[NOTICE_KIND, ("who", "The id of the minion."), SUPPRESSED],
-    },
-    EventType {
         tag: "saltern/notice/zmtp_proxy",
         salt_tag: None,
         source: Source::Master,
@@ -314,6 +306,22 @@ pub const EVENT_TYPES: &[EventType] = &[
             ("port", "The master's port."),
             ("reason", "The limit or rule that the peer broke, such as `oversized`."),
             ("count", "How often it happened."),
+            SUPPRESSED,
+        ],
+    },
+    // This pattern also matches the notices above, so it must come after them.
+    EventType {
+        tag: "saltern/notice/<reason>",
+        salt_tag: None,
+        source: Source::Master,
+        description: "This master rejected or slowed down a minion, an API client or another \
+                      master. `<reason>` is the label `reason` of the metric \
+                      `saltern_rejections_total`, such as `session_rate` for a minion that sends \
+                      too many messages. The event is sent at most once a minute for each reason \
+                      and source.",
+        fields: &[
+            NOTICE_KIND,
+            ("who", "The source, such as the id of a minion or an IP address."),
             SUPPRESSED,
         ],
     },

@@ -380,6 +380,20 @@ mod tests {
     }
 
     #[test]
+    fn the_notice_of_every_reason_is_a_documented_event() {
+        let rejections = RejectionLog::new(Arc::new(ManualClock::default()));
+        let mut notices = rejections.subscribe();
+        for reason in Reason::ALL {
+            rejections.count_and_report(reason, "web-1");
+            let Notice { tag, data } = notices.try_recv().expect("a notice");
+            let event = json!({ "tag": tag, "revision": 0, "time": 0, "data": data });
+            let event = serde_json::from_value(event).expect("an event");
+
+            assert!(saltern_wire::event_types::is_documented(&event), "{event:?}");
+        }
+    }
+
+    #[test]
     fn repeated_reports_are_suppressed_for_each_offender_separately() {
         let clock = Arc::new(ManualClock::default());
         let rejections = RejectionLog::new(Arc::clone(&clock) as Arc<dyn Clock>);

@@ -100,8 +100,8 @@ async fn a_token_reads_only_its_targets_and_allow_tgt_restricts_mine_values() ->
         for arguments in [&["job", "show", &jid][..], &["minion", "show", "minion-2"], &["audit"]] {
             let output = saltern(&test_cluster, 0, &token, arguments)?;
             let printed = describe_output(&output);
-            let refused =
-                output.status.code() == Some(77) && printed.contains("its targets are limited to minion-1");
+            let refused = output.status.code() == Some(77)
+                && printed.contains("its targets are limited to minion-1");
             ensure!(refused && !printed.contains(SECRET), "{arguments:?}: {printed}");
         }
     }
