@@ -207,6 +207,11 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             failhard: bool,
 
+            /// Whether every state run is a dry run, unless it is called with `test=False`. Plans,
+            /// deployments and `startup_states` are then not applied, and fail.
+            #[key(Boolean, default = "false")]
+            test: bool,
+
             /// Whether consecutive `pkg.installed` states are combined into one call of the package
             /// manager.
             #[key(Boolean, default = "false")]

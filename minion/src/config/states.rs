@@ -31,6 +31,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("saltenv", json!(keys.saltenv)),
         ("pillarenv", json!(keys.pillarenv)),
         ("failhard", json!(keys.failhard)),
+        ("test", json!(keys.test)),
         ("state_aggregate", json!(keys.state_aggregate)),
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),

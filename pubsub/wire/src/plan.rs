@@ -77,6 +77,9 @@ pub enum ChangeCause {
     Recurring,
 }
 
+/// The internal keyword argument that marks the job of a minion's [`StartupStates`].
+pub const STARTUP_KEYWORD: &str = "__startup__";
+
 /// Salt's `startup_states`: the states that are applied to a minion when it starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartupStates {

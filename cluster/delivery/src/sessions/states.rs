@@ -13,7 +13,7 @@ use crate::submit::Jobs;
 use parking_lot::Mutex;
 use saltern_store::Tables;
 use saltern_wire::api::SubmitJobRequest;
-use saltern_wire::plan::{HASH_KEY, PlanId, StartupStates};
+use saltern_wire::plan::{HASH_KEY, PlanId, STARTUP_KEYWORD, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{LogIndex, Map, Ordinal, RequestId};
@@ -226,7 +226,10 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
         target: Target { kind: TargetKind::List, expression: caller.minion.to_string() },
         function: function.into(),
         arguments: names.into_iter().map(Into::into).collect(),
-        keywords: Map::from_iter([("queue".into(), true.into())]),
+        keywords: Map::from_iter([
+            ("queue".into(), true.into()),
+            (STARTUP_KEYWORD.into(), true.into()),
+        ]),
         raw_arguments: Vec::new(),
         ttl_ms: Some(STARTUP_TTL_MS),
         batch: None,

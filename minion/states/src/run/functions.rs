@@ -3,6 +3,7 @@
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
+use super::test_mode::reject_ambiguous_test;
 use saltern_modules::{
     self as modules, Args, ArgumentError, FunctionError, FunctionOutput, FunctionResult, Invocation,
 };
@@ -111,6 +112,7 @@ impl Engine {
             options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
         }
 
+        reject_ambiguous_test(args)?;
         for name in ["test", "failhard"] {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
@@ -152,10 +154,15 @@ impl Engine {
             None
         };
 
-        // Load the pillar.
-        let renderer = self.renderer().map_err(|failure| {
+        // Load the pillar, which may put the minion into test mode.
+        let pillar_error = |failure: FunctionError| {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
-        })?;
+        };
+        if let Some(reason) = self.inherit_test_mode(verb, args).map_err(pillar_error)? {
+            return Err(refuse(reason));
+        }
+
+        let renderer = self.renderer().map_err(pillar_error)?;
         if verb == "show_top" {
             return Ok(by_environment(&self.select_sls(&renderer, args)?).into());
         }

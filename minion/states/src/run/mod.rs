@@ -29,6 +29,7 @@ mod push;
 mod required_files;
 mod roots;
 mod shadow;
+mod test_mode;
 pub mod testing;
 mod validate;
 

@@ -7,7 +7,7 @@
 use super::engine::{RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{ArgumentError, FunctionError, FunctionResult};
-use saltern_sls::data::{from_json, unpack};
+use saltern_sls::data::{Value, from_json, unpack};
 use saltern_sls::{Minion, pillar};
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
@@ -51,6 +51,22 @@ impl RunContext {
         self.secrets.set_named(pillar.secrets.clone());
         self.save_secrets()?;
         Ok(Rc::clone(self.master_pillar.borrow_mut().insert(Rc::new(pillar))))
+    }
+
+    /// Fetches the pillar of `environment` at the current revision, without the `pillar` argument
+    /// of the job. Its secrets are not recorded, so its values must not reach a template or a
+    /// return.
+    ///
+    /// Returns `None` if the run uses local roots, or if the pillar cannot be rendered or fetched.
+    pub(super) fn fetch_current_pillar(&self, environment: Option<&str>) -> Option<Value> {
+        let request = PillarRequest {
+            job: None,
+            environment: environment.map(Environment::new).transpose().ok()?,
+            asked: self.templates.context.clock.wall_unix_micros(),
+            offset: 0,
+        };
+        let pillar = fetch(&*self.remote.as_ref()?.masters, &request).ok()?;
+        Some(unpack(&pillar.data))
     }
 
     /// Saves any new secrets to the data directory.

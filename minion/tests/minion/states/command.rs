@@ -305,6 +305,76 @@ fn errors_name_the_mistake_and_the_remedy() {
     sandbox.assert_fails("state.apply", 78, &["expected local or remote"]);
 }
 
+/// Creates a sandbox whose SLS `a` creates the file `ran`, and has `opts.test` as its state's ID.
+/// `config` is added to the minion's configuration, and `pillar` is its pillar in `base`. The
+/// pillar environment `dev` is empty.
+fn test_mode_sandbox(config: &str, pillar: &str) -> StateSandbox {
+    let config = format!(
+        "id: web-1\ndata_dir: TMP/data\nfile_roots: {{base: [TMP/salt]}}\n\
+         pillar_roots: {{base: [TMP/pillar], dev: [TMP/dev]}}\n{config}\n"
+    );
+    StateSandbox::new(&[
+        ("minion.yaml", config.as_str()),
+        ("salt/a.sls", "test is {{ opts.test }}: {cmd.run: [{name: touch TMP/ran}]}"),
+        ("pillar/top.sls", "base: {'*': [a]}"),
+        ("pillar/a.sls", pillar),
+        ("dev/top.sls", "dev: {'*': []}"),
+    ])
+}
+
+#[test]
+fn test_mode_comes_from_the_configuration_the_grains_or_the_pillar() {
+    for (config, pillar, arguments, is_dry_run) in [
+        ("test: true", "test: false", "", true),
+        ("salt_options: {test: true}", "a: 1", "", true),
+        ("grains: {test: true}", "test: false", "", true),
+        ("test: false", "test: true", "", true),
+        ("", "master: {test: true}", "", true),
+        ("", "test: true", "'pillar={test: false}'", true),
+        ("", "test: true", "pillarenv=dev", true),
+        ("", "test: true", "test=False", false),
+        ("test: true", "a: 1", "test=False", false),
+        ("grains: {test: other}", "test: true", "", false),
+        ("", "test: 1", "", false),
+        ("", "a: 1", "'pillar={test: true}'", false),
+    ] {
+        let sandbox = test_mode_sandbox(config, pillar);
+
+        let run = sandbox.call(&format!("state.apply a {arguments}"));
+
+        let case = format!("{config}; {pillar}; {arguments}: {run}");
+        let id = if is_dry_run { "test is True" } else { "test is False" };
+        assert_eq!(column(&run, "__id__"), json!([id]), "{case}");
+        assert_eq!(column(&run, "result")[0].is_null(), is_dry_run, "{case}");
+        assert_eq!(sandbox.path("ran").exists(), !is_dry_run, "{case}");
+    }
+}
+
+#[test]
+fn test_mode_refuses_plans_deployments_and_startup_states() {
+    for (config, source) in
+        [("test: true", "configuration"), ("grains: {test: true}", "grains"), ("", "pillar")]
+    {
+        let sandbox = test_mode_sandbox(config, "test: true");
+        let reason = format!(
+            "no state was applied, because `test: true` in this minion's {source} allows only dry \
+             runs; remove that setting, or run state.apply with test=False"
+        );
+
+        for line in ["state.apply_plan 1 a", "state.deploy a", "state.sls a __startup__=True"] {
+            sandbox.assert_fails(line, 1, &[&reason]);
+        }
+        sandbox.call("state.plan a");
+        sandbox.assert_fails(
+            "state.apply a test=0",
+            1,
+            &["argument test is ambiguous with the value 0; pass True or False"],
+        );
+
+        assert!(!sandbox.path("ran").exists());
+    }
+}
+
 #[test]
 fn a_second_run_is_refused_or_waits() {
     let sandbox = StateSandbox::new(&[
