@@ -28,7 +28,8 @@ pub struct ArgumentError(pub String);
 
 impl Args {
     /// Binds positional and keyword arguments to `parameters`, as Python does. Keywords that start
-    /// with `__` are internal to Salt and are stored separately.
+    /// with `__` are internal to Salt and are stored separately. As in Salt, `Test=True` in
+    /// any capitalisation requests a dry run from a function that has the parameter `test`.
     ///
     /// Fails if there are too many positional arguments, or if an argument is unknown, given twice,
     /// or required but missing.
@@ -59,7 +60,13 @@ impl Args {
         }
 
         // Bind the keyword arguments. Undeclared names go to `**kwargs`, if the function has it.
+        let mut requests_dry_run = false;
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
+            if is_variant_of_test(parameters, key) {
+                requests_dry_run |= Self::default().with(key, value.clone()).flag(key, false)?;
+                continue;
+            }
+
             let Some(parameter) = catalog::by_name(parameters, key) else {
                 return Err(ArgumentError(format!("unknown argument {key:?}")));
             };
@@ -78,7 +85,7 @@ impl Args {
             }
         }
 
-        Ok(args)
+        Ok(if requests_dry_run { args.with_default("test", true) } else { args })
     }
 
     /// Returns the argument `name`, or `None` if it is absent or `null`.
@@ -370,6 +377,13 @@ impl Args {
     pub fn keywords(&self) -> &Map {
         &self.keywords
     }
+}
+
+/// Returns whether `keyword` is the name of the parameter `test` with capital letters in it.
+fn is_variant_of_test(parameters: &[Parameter], keyword: &str) -> bool {
+    keyword != "test"
+        && keyword.eq_ignore_ascii_case("test")
+        && parameters.iter().any(|parameter| parameter.name == "test")
 }
 
 /// Checks command-line `options` for an external program against an allowlist.

@@ -376,6 +376,25 @@ fn test_mode_refuses_plans_deployments_and_startup_states() {
 }
 
 #[test]
+fn the_test_argument_requests_a_dry_run_in_any_capitalisation() {
+    let sandbox = test_mode_sandbox("", "a: 1");
+
+    for line in [
+        "state.single test.succeed_with_changes x Test=True",
+        "state.high '{x: {test: [succeed_with_changes]}}' TEST=true",
+        "state.apply a Test=True",
+    ] {
+        assert_eq!(column(&sandbox.call(line), "result"), json!([null]), "{line}");
+    }
+    sandbox.assert_fails("state.single test.nop x Test=maybe", 1, &["Test must be true or false"]);
+
+    // Only `test=False` overrides the test mode of the minion.
+    sandbox.write("pillar/a.sls", "test: true");
+    sandbox.call("state.apply a Test=False");
+    assert!(!sandbox.path("ran").exists());
+}
+
+#[test]
 fn a_second_run_is_refused_or_waits() {
     let sandbox = StateSandbox::new(&[
         ("salt/gated.sls", GATED),
