@@ -82,8 +82,8 @@ fn properties(entry: &Entry) -> Vec<String> {
             Flag::SetsGrain => {
                 format!("A caller who sets more than a plain word {NEEDS_CMD_RUN}.")
             }
-            Flag::NoShellInTemplates => {
-                "In a template, `python_shell` defaults to `False`.".to_owned()
+            Flag::NoShellWhenIndirect => {
+                "In a template, a state or the mine, `python_shell` defaults to `False`.".to_owned()
             }
             Flag::Constant
             | Flag::Pure

@@ -225,7 +225,8 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
 
 /// Runs an execution function for a template or a state, and blocks the calling thread.
 ///
-/// A function that no module implements is passed to the host's [`Tree`].
+/// A function that no module implements is passed to the host's [`Tree`]. A command gets no
+/// shell by default (see [`Invocation::into_indirect`]).
 ///
 /// Fails if neither has the function, if the arguments are invalid, or if the function fails.
 pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
@@ -240,6 +241,7 @@ pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
         return Err(FunctionError::Failed(format!("'{}' is not available.", call.function)));
     };
 
+    let call = call.clone().into_indirect();
     let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
     call_bound(entry, host, args)
 }

@@ -128,7 +128,7 @@ async fn evaluate(
         arguments: entry.arguments.clone(),
         keywords: entry.keywords.clone(),
     };
-    let outcome = loop_handle.executor.call(context.clone(), call).await;
+    let outcome = loop_handle.executor.call(context.clone(), call.into_indirect()).await;
 
     // Secrets in the value have been replaced by a mask. Other hosts would write that mask into
     // their configuration.

@@ -24,6 +24,16 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         return Err(("state_root", format!("{root:?} is not an absolute path")));
     }
 
+    let cmd_safe = keys.salt_options.as_ref().and_then(|options| options.get("cmd_safe"));
+    if cmd_safe.is_some_and(|value| *value == false) {
+        return Err((
+            "salt_options",
+            "`cmd_safe: false` is not supported; remove it, and pass python_shell=True in the \
+             calls that need a shell"
+                .into(),
+        ));
+    }
+
     // These keys reach the state engine as Salt options, under their own names.
     let options = [
         ("master", json!(keys.master.as_ref().map(|master| master.texts()))),

@@ -118,6 +118,31 @@ impl Invocation {
         self.mine_send_inner_call().into_iter().chain(any_command).collect()
     }
 
+    /// Returns this call with the defaults that apply if a template, a state or the mine makes it.
+    ///
+    /// As in Salt, only a command that an operator calls directly gets a shell by default. Other
+    /// commands often contain grains or pillar values, which a shell must not interpret.
+    #[must_use]
+    pub fn into_indirect(mut self) -> Self {
+        const PYTHON_SHELL: &str = "python_shell";
+
+        let entry = catalog::find(&self.function);
+        let Some(entry) = entry.filter(|entry| entry.has(Flag::NoShellWhenIndirect)) else {
+            return self;
+        };
+
+        let position = entry.parameters.iter().position(|parameter| parameter.name == PYTHON_SHELL);
+        let argument = match position.and_then(|position| self.arguments.get_mut(position)) {
+            Some(argument) => argument,
+            None => self.keywords.entry(PYTHON_SHELL).or_insert(Value::Null),
+        };
+        if argument.is_null() {
+            *argument = false.into();
+        }
+
+        self
+    }
+
     /// Returns whether the arguments of this call could make the minion run any command.
     fn can_run_any_command(&self) -> bool {
         catalog::has(&self.function, Flag::RunsCode)
@@ -341,6 +366,20 @@ mod tests {
             call(&["test.arg", "a=1", "a=2"]),
             Err(ArgumentParseError::DuplicateKeyword("a".into()))
         );
+    }
+
+    #[test]
+    fn an_indirect_command_gets_a_shell_only_on_request() {
+        let check = |line: &[&str], expected: Value| {
+            let call = call(line).expect("arguments").into_indirect();
+            assert_eq!(Value::from(call.keywords), expected, "{line:?}");
+        };
+
+        check(&["cmd.run", "id"], json!({"python_shell": false}));
+        check(&["cmd.run", "id", "python_shell=None"], json!({"python_shell": false}));
+        check(&["cmd.run", "id", "python_shell=True"], json!({"python_shell": true}));
+        check(&["cmd.run", "id", "/", "", "root", "root", "/bin/sh", "True"], json!({}));
+        check(&["cmd.shell", "id"], json!({}));
     }
 
     #[test]

@@ -160,23 +160,14 @@ fn run_with_success_rules(
     Ok(finished)
 }
 
-/// Implements `cmd.script`: fetches a script into a temporary file and runs it. The script's
-/// arguments are interpreted by the shell only with `python_shell`.
+/// Implements `cmd.script`: fetches a script into a temporary file and runs it.
 fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
     let shell = args.text("shell")?.unwrap_or_else(|| "/bin/sh".into());
     let program = host.with_login(build_program(&host.context, args, vec![shell, "-c".into()])?);
-    let (shell_args, literal_args) = if args.flag("python_shell", false)? {
-        (args.text("args")?.unwrap_or_default(), Vec::new())
-    } else {
-        (String::new(), script::arguments(args)?)
-    };
+    let arguments = script::arguments(args)?;
 
     let file = script::write(host, &program, &script::fetch_content(host, args)?)?;
-    let output = run_with_success_rules(
-        host,
-        args,
-        &script::command(program, &file, &shell_args, literal_args),
-    )?;
+    let output = run_with_success_rules(host, args, &script::command(program, &file, arguments))?;
     return_with_retcode(args, &output, output.to_value())
 }
 

@@ -58,8 +58,8 @@ pub(super) fn write(
 
 /// Returns the script's arguments from the `args` argument, which is a list or a string to split.
 ///
-/// No shell interprets the arguments, because permission to run one script must not allow running
-/// other commands.
+/// As in Salt, no shell interprets the arguments, not even with `python_shell`. Permission to run
+/// one script must not allow running other commands.
 ///
 /// Fails if `args` is malformed.
 pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
@@ -70,17 +70,8 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
     })
 }
 
-/// Completes the command `shell`, which must end in `-c`, so that it runs `script`.
-///
-/// The script receives `literal_args` unchanged, followed by `shell_args` as the shell expands it.
-pub(super) fn command(
-    shell: Program,
-    script: &TemporaryFile,
-    shell_args: &str,
-    literal_args: Vec<String>,
-) -> Program {
-    shell
-        .arg(format!(r#""$0" "$@" {shell_args}"#))
-        .arg(script.path().to_string_lossy())
-        .args(literal_args)
+/// Completes the command `shell`, which must end in `-c`, so that it runs `script`. The script
+/// receives `arguments` unchanged.
+pub(super) fn command(shell: Program, script: &TemporaryFile, arguments: Vec<String>) -> Program {
+    shell.arg(r#""$0" "$@""#).arg(script.path().to_string_lossy()).args(arguments)
 }

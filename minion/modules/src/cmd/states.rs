@@ -78,12 +78,11 @@ fn check_script(host: &Host, args: &Args) -> CheckResult {
             &script::fetch_content(host, &args.clone().with_default("source", source))?,
         )?;
 
-        // The shell interprets arguments that are given as a string, but not those in a list.
-        let (shell_args, literal_args) = match args.non_empty("args") {
-            Some(Value::Array(_)) => (String::new(), args.texts("args")?),
-            given => (given.map_or_else(|| inline_args.into(), python::text), Vec::new()),
+        let arguments = match args.non_empty("args") {
+            Some(_) => script::arguments(args)?,
+            None => script::arguments(&args.clone().with("args", inline_args))?,
         };
-        let program = script::command(program, &file, &shell_args, literal_args);
+        let program = script::command(program, &file, arguments);
         let report =
             execute(host, args, program, format!("Command '{}' run", without_password(&name)))?;
         if args.flag("bg", false)? {

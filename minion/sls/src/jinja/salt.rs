@@ -10,7 +10,6 @@ use crate::data::{Value, from_json, get, template_error, to_json};
 use crate::error::Feature;
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Error, State};
-use saltern_wire::catalog::{self, Flag};
 use saltern_wire::function::Invocation;
 use std::fmt;
 use std::sync::Arc;
@@ -117,7 +116,7 @@ impl Salt {
             )));
         }
 
-        let mut call = Invocation {
+        let call = Invocation {
             function: function.into(),
             arguments: arguments.positional.iter().map(to_json).collect(),
             keywords: arguments
@@ -127,12 +126,7 @@ impl Salt {
                 .collect(),
         };
 
-        // As in Salt, commands that a template runs do not use a shell by default.
-        if catalog::has(function, Flag::NoShellInTemplates) {
-            call.keywords.entry("python_shell").or_insert(false.into());
-        }
-
-        match host.call(call) {
+        match host.call(call.into_indirect()) {
             Ok(value) => Ok(from_json(&value, /* ordered */ false)),
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
         }

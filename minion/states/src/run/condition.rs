@@ -36,6 +36,7 @@ pub(super) fn succeeds(
         options.entry("shell").or_insert(shell.into());
     }
 
+    options.insert("python_shell".into(), true.into());
     let call = Invocation {
         function: "cmd.retcode".into(),
         arguments: vec![line.into()],

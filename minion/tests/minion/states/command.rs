@@ -395,6 +395,17 @@ fn the_test_argument_requests_a_dry_run_in_any_capitalisation() {
 }
 
 #[test]
+fn the_option_that_gives_every_command_a_shell_is_refused() {
+    let sandbox = StateSandbox::new(&[("minion.yaml", "salt_options: {cmd_safe: false}")]);
+
+    sandbox.assert_fails(
+        "test.ping",
+        78,
+        &["`cmd_safe: false` is not supported; remove it, and pass python_shell=True"],
+    );
+}
+
+#[test]
 fn a_second_run_is_refused_or_waits() {
     let sandbox = StateSandbox::new(&[
         ("salt/gated.sls", GATED),

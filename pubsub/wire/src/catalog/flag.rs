@@ -63,8 +63,9 @@ pub enum Flag {
     /// a plain word counts as code, as with [`Flag::RunsCode`].
     SetsGrain,
 
-    /// A call from a template has `python_shell=False`, unless the template sets that argument.
-    NoShellInTemplates,
+    /// A call from a template, a state or the mine has `python_shell=False`, unless it sets that
+    /// argument.
+    NoShellWhenIndirect,
 
     /// The function may read the state tree or the pillar, so its job names their revisions.
     NeedsRevisions,
@@ -95,7 +96,7 @@ impl Flag {
             | Self::RunsCode
             | Self::RunsCodeIn(_)
             | Self::SetsGrain
-            | Self::NoShellInTemplates
+            | Self::NoShellWhenIndirect
             | Self::NeedsRevisions
             | Self::SyncsGrains
             | Self::ReturnsStates => &[],

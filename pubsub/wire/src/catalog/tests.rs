@@ -188,11 +188,11 @@ fn the_setters_of_grains_include_those_of_the_bridge() {
 }
 
 #[test]
-fn templates_call_these_functions_without_a_shell() {
+fn indirect_calls_of_these_functions_use_no_shell() {
     let expected = "
-        cmd.retcode cmd.run cmd.run_all cmd.run_stderr cmd.run_stdout
+        cmd.retcode cmd.run cmd.run_all cmd.run_bg cmd.run_stderr cmd.run_stdout
     ";
-    assert_eq!(with_flag(Flag::NoShellInTemplates), names(expected));
+    assert_eq!(with_flag(Flag::NoShellWhenIndirect), names(expected));
 }
 
 #[test]

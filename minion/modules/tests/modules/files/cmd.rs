@@ -99,9 +99,11 @@ fn a_script_is_private_to_its_user_and_removed_afterwards() {
     let stdout_of = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
     assert_eq!(
         stdout_of(json!({"name": "salt://s a $((1+1))", "cwd": host.real_path("")})),
-        "500 2"
+        "500 $((1+1))"
     );
     assert_eq!(host.call("cmd.script salt://s 'a $(id)'")["stdout"], "500 $(id)");
+    assert_eq!(host.call("cmd.script salt://s 'a $(id)' python_shell=True")["stdout"], "500 $(id)");
+    assert_eq!(stdout_of(json!({"name": "salt://s", "args": "a 'b  c'; id"})), "500 b  c;");
     assert_eq!(host.sh("ls -A"), "srv");
     if is_root() {
         assert_eq!(stdout_of(json!({"name": "x", "source": "salt://id", "runas": "daemon"})), "1");

@@ -5,6 +5,7 @@
 
 use saltern_modules::{self as modules, HostMut, Invocation, Program};
 use saltern_sls::data::from_json;
+use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -216,11 +217,16 @@ impl FunctionProbe {
     /// Without `equals`, a command must exit with 0, and any other function must succeed and return
     /// a truthy value.
     fn call(&self, name: &str, host: &HostMut) -> Result<(), String> {
-        let call = Invocation {
+        let mut call = Invocation {
             function: name.into(),
             arguments: self.args.clone(),
             keywords: self.kwargs.clone(),
         };
+
+        // A check is not a template, so its commands get a shell as on the command line.
+        if catalog::has(name, Flag::NoShellWhenIndirect) {
+            call.keywords.entry("python_shell").or_insert(true.into());
+        }
 
         let returned = modules::call(host, &call).map_err(|failure| failure.to_string())?;
         let passed = match &self.equals {
