@@ -219,6 +219,24 @@ fn cmd_run_honours_its_arguments() {
     assert!(code == 1 && text.to_string().contains("cmd is empty"), "{text}");
 }
 
+#[test]
+fn cmd_run_uses_the_shell_of_the_minions_environment() {
+    let root = tempfile::tempdir().expect("a directory");
+    let config = root.path().join("minion.yaml");
+    let yaml = format!("id: web-1\ndata_dir: {}/data\n", root.path().display());
+    std::fs::write(&config, yaml).expect("written");
+
+    for (variable, expected) in [("/bin/bash", "/bin/bash"), ("", "/bin/sh")] {
+        let mut command = program();
+        command.env("SHELL", variable).args(["call", "-c"]).arg(&config);
+
+        let output = command.args(["cmd.run", "echo $0"]).output().expect("ran");
+
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains(expected), "{variable}: {printed}");
+    }
+}
+
 /// A timeout of `cmd.run` kills the command's children too, even one that ignores SIGTERM. The
 /// output so far is still returned.
 #[tokio::test]

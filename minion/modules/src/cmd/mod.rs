@@ -39,6 +39,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Returns the shell of the `cmd.*` functions, which is also the detected value of the grain
+/// `shell`. As in Salt, overriding that grain affects states but not these functions.
+pub(crate) fn default_shell() -> String {
+    let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty());
+    shell.unwrap_or_else(|| "/bin/sh".into())
+}
+
 /// Returns the program and arguments to execute for the `cmd` argument.
 ///
 /// A list is used unchanged. A string is passed to a shell with `-c`, or is split into arguments if
@@ -57,7 +64,7 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let shell = match args.get("shell") {
         _ if !args.flag("python_shell", true)? => None,
         Some(Value::Bool(false)) => None,
-        Some(Value::Bool(true)) | None => Some("/bin/sh".to_owned()),
+        Some(Value::Bool(true)) | None => Some(default_shell()),
         Some(_) => args.text("shell")?,
     };
 
@@ -162,7 +169,7 @@ fn run_with_success_rules(
 
 /// Implements `cmd.script`: fetches a script into a temporary file and runs it.
 fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
-    let shell = args.text("shell")?.unwrap_or_else(|| "/bin/sh".into());
+    let shell = args.text("shell")?.unwrap_or_else(default_shell);
     let program = host.with_login(build_program(&host.context, args, vec![shell, "-c".into()])?);
     let arguments = script::arguments(args)?;
 

@@ -54,7 +54,7 @@ pub(super) fn add(facts: &mut Map) {
         ("groupname", json!(group.unwrap_or_default())),
         ("saltversion", json!(SALT_VERSION)),
         ("saltversioninfo", version_parts(SALT_VERSION)),
-        ("shell", json!(std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".into()))),
+        ("shell", json!(crate::cmd::default_shell())),
         ("virtual", json!(virtualization())),
     ];
 

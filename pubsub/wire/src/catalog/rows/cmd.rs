@@ -10,7 +10,7 @@ const COMMAND: &[Parameter] = &[
     text("stdin").or("None"),
     text("runas").or("None"),
     text("group").or("None"),
-    value("shell").or("'/bin/sh'"),
+    value("shell").or("None"),
     value("python_shell").or("True"),
     value("env").or("None"),
     value("clean_env").or("False"),
