@@ -111,6 +111,13 @@ fn a_script_is_private_to_its_user_and_removed_afterwards() {
 }
 
 #[test]
+fn a_script_receives_the_items_of_a_list_from_the_command_line_unchanged() {
+    let host = Sandbox::new(r#"echo 'printf "<%s>" "$@"' >srv/s"#);
+
+    assert_eq!(host.call(r#"cmd.script salt://s 'args=["a b", "c"]'"#)["stdout"], "<a b><c>");
+}
+
+#[test]
 fn a_command_runs_below_another_root() {
     if machine_allows("unshare --mount chroot / true") {
         let host = Sandbox::new(

@@ -69,7 +69,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cmd.script",
         parameters: parameters!(
-            "source, args=None, cwd=None, stdin=None, runas=None, group=None, shell=None, \
+            "source, args: any=None, cwd=None, stdin=None, runas=None, group=None, shell=None, \
              python_shell=False, env: any=None, template=None, umask=None, hide_output=False, \
              timeout: any=None, saltenv=None, success_retcodes: any=None, success_stdout: \
              any=None, success_stderr: any=None, source_hash=None, context: any=None"

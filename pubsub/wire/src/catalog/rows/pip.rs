@@ -13,13 +13,14 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pip.install",
         parameters: parameters!(
-            "pkgs: any=None, requirements=None, bin_env=None, use_wheel=False, no_use_wheel=False, \
-             log=None, proxy=None, timeout=None, editable=None, find_links=None, index_url=None, \
-             extra_index_url=None, no_index=False, target=None, source=None, upgrade=False, \
-             force_reinstall=False, ignore_installed=False, exists_action=None, no_deps=False, \
-             global_options: any=None, install_options: any=None, user=None, cwd=None, \
-             pre_releases=False, cert=None, saltenv='base', env_vars: any=None, trusted_host=None, \
-             no_cache_dir=False, extra_args: any=None, cache_dir=None, no_binary=None"
+            "pkgs: any=None, requirements=None, bin_env=None, use_wheel=False, \
+             no_use_wheel=False, log=None, proxy=None, timeout=None, editable: any=None, \
+             find_links=None, index_url=None, extra_index_url=None, no_index=False, target=None, \
+             source=None, upgrade=False, force_reinstall=False, ignore_installed=False, \
+             exists_action=None, no_deps=False, global_options: any=None, \
+             install_options: any=None, user=None, cwd=None, pre_releases=False, cert=None, \
+             saltenv='base', env_vars: any=None, trusted_host=None, no_cache_dir=False, \
+             extra_args: any=None, cache_dir=None, no_binary=None"
         ),
         runner: Runner::Module,
         flags: &[],
