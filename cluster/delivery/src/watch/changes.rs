@@ -14,6 +14,7 @@ use saltern_wire::access::ReadScope;
 use saltern_wire::api::MissingMinion;
 use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog;
+use saltern_wire::function::Invocation;
 use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
@@ -189,7 +190,10 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
                 }
             }
 
-            later_jobs.push(job.jid);
+            // A mock run reports every state as unchanged without checking it.
+            if !is_mock_run(&job.invocation()) {
+                later_jobs.push(job.jid);
+            }
         }
     }
 
@@ -197,6 +201,14 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
     drifts.sort_by(|one, other| one.minion.cmp(&other.minion));
     drifts.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
     Ok(drifts)
+}
+
+/// Returns whether `call` passes a value other than `False` or `None` for the parameter `mock`.
+fn is_mock_run(call: &Invocation) -> bool {
+    let parameters = catalog::parameters_of(&call.function).unwrap_or_default();
+    let position = parameters.iter().position(|parameter| parameter.name == "mock");
+    let mock = call.keywords.get("mock").or_else(|| call.arguments.get(position?));
+    mock.is_some_and(|mock| !mock.is_null() && *mock != false)
 }
 
 /// Returns the drift (the states that need changes) that the dry run `jid` found on one minion, or
@@ -372,5 +384,25 @@ fn value_to_text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mock_run_is_recognised_by_its_argument() {
+        for (line, expected) in [
+            ("web mock=True", true),
+            ("web None None False None None None None False True", true),
+            ("web mock=False", false),
+            ("web test=True", false),
+        ] {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let call = Invocation::from_words("state.apply", &words).expect("a call");
+
+            assert_eq!(is_mock_run(&call), expected, "{line}");
+        }
     }
 }

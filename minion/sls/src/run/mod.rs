@@ -112,6 +112,9 @@ pub struct StateRunOptions {
     /// Whether the run stops at the first failed state. A state's own `failhard` argument overrides
     /// this.
     pub failhard: bool,
+    /// Whether every state succeeds without a call of its function (`mock=True`). Requisites,
+    /// conditions and `check_cmd` still apply.
+    pub mock: bool,
 }
 
 /// A state run in progress. The caller drives it by calling [`Run::next`] and [`Run::handle`] in

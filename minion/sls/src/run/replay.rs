@@ -164,6 +164,7 @@ impl<'a> StepReplay<'a> {
         self.skipped = reason.is_some();
         let mut report = match reason {
             Some(reason) => StateResult::unchanged(reason),
+            None if self.run.options.mock => StateResult::unchanged("Not called, mocked"),
             None => self.call_function(changed)?,
         };
         let checks = self.state.list("check_cmd");

@@ -39,12 +39,13 @@ impl Engine {
     ) -> (FunctionOutput, Run) {
         let [failhard, aggregate_by_default] =
             ["failhard", "state_aggregate"].map(|name| self.run_context.option(name) == true);
+        let mock = self.run_context.is_mocked.get();
         let total = low.states().count();
         let clock = &self.host.context.clock;
         let started = clock.monotonic();
         let started_at = self.run_context.templates.now();
 
-        let mut run = Run::new(low, StateRunOptions { test, failhard });
+        let mut run = Run::new(low, StateRunOptions { test, failhard, mock });
         let mut last_progress = String::new();
         let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(started)) {
@@ -73,7 +74,7 @@ impl Engine {
 
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
-            if !test && !failhard && !observer.is_guarded() {
+            if !test && !mock && !failhard && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregate_by_default);
             }
 

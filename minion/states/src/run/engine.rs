@@ -25,7 +25,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -87,6 +87,8 @@ pub(super) struct RunContext {
     pub options: RefCell<Map>,
     /// The pillar data given in the call's `pillar` argument.
     pub pillar_override: RefCell<Map>,
+    /// Whether the call has `mock=True`, so that it calls no state function.
+    pub is_mocked: Cell<bool>,
     /// The pillar that a master has rendered for this call, once it has been fetched.
     pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     pub secrets: Arc<KnownSecrets>,
@@ -172,6 +174,7 @@ impl Engine {
                 options.map(|(key, value)| (key.clone(), value.clone())).collect(),
             ),
             pillar_override: RefCell::default(),
+            is_mocked: Cell::default(),
             master_pillar: RefCell::default(),
             secrets,
             renderer: RefCell::default(),

@@ -104,8 +104,8 @@ impl Engine {
         }
     }
 
-    /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard` and `pillar` arguments into the
-    /// options of the run.
+    /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard`, `mock` and `pillar` arguments
+    /// into the options of the run.
     fn apply_call_options(&self, args: &Args) -> Result<(), ArgumentError> {
         let mut options = self.run_context.options.borrow_mut();
         for name in ["saltenv", "pillarenv"] {
@@ -116,6 +116,10 @@ impl Engine {
         for name in ["test", "failhard"] {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
+
+        // `state.single` would otherwise pass `mock` on to its state.
+        args.reject_keyword("mock", "pass test=True for a dry run")?;
+        self.run_context.is_mocked.set(args.flag("mock", false)?);
 
         if let Some(pillar) = args.get("pillar") {
             let pillar = pillar.as_object().ok_or_else(|| {
@@ -195,7 +199,9 @@ impl Engine {
             "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
             _ => {
                 self.validate(&low)?;
-                self.prefetch(&low, &renderer)?;
+                if !self.run_context.is_mocked.get() {
+                    self.prefetch(&low, &renderer)?;
+                }
                 self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)
             }
         }

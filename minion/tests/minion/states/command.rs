@@ -406,6 +406,33 @@ fn the_option_that_gives_every_command_a_shell_is_refused() {
 }
 
 #[test]
+fn a_mock_run_evaluates_conditions_and_requisites_but_calls_no_state() {
+    let sls = "a: {cmd.run: [{name: touch TMP/ran}]}
+b: {file.managed: [{name: TMP/ran}, {source: 'salt://absent'}]}
+c: {test.fail_with_changes: [{unless: 'true'}]}
+d: {test.fail_with_changes: [{onchanges: [a]}]}
+";
+    let sandbox = StateSandbox::new(&[("salt/top.sls", "base: {'*': [a]}"), ("salt/a.sls", sls)]);
+    let comments = json!([
+        "Not called, mocked",
+        "Not called, mocked",
+        "unless condition is true",
+        "State was not run because none of the onchanges reqs changed",
+    ]);
+
+    for line in ["state.apply mock=True", "state.highstate mock=True", "state.sls a mock=True"] {
+        assert_eq!(column(&sandbox.call(line), "comment"), comments, "{line}");
+    }
+    sandbox.assert_fails(
+        "state.single test.nop x mock=True",
+        1,
+        &["argument mock is not allowed here; pass test=True for a dry run"],
+    );
+
+    assert!(!sandbox.path("ran").exists());
+}
+
+#[test]
 fn a_second_run_is_refused_or_waits() {
     let sandbox = StateSandbox::new(&[
         ("salt/gated.sls", GATED),

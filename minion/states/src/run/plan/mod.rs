@@ -222,7 +222,7 @@ impl Engine {
     }
 
     /// Runs the states in `low`. A `guard` restricts them to the changes that a plan showed. Unless
-    /// the `test` option is set, adds the run to the host's record of applied states.
+    /// this is a dry run or a mock run, adds it to the host's record of applied states.
     fn apply_and_record(
         &self,
         low: Low,
@@ -232,7 +232,7 @@ impl Engine {
         let test = self.run_context.option("test") == true;
         let mut observer = Observer::new(self, guard);
         let (returned, run) = self.apply(low, lock, test, &mut observer);
-        if !test {
+        if !test && !self.run_context.is_mocked.get() {
             let states = run
                 .finished()
                 .iter()

@@ -151,7 +151,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.apply",
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -215,7 +215,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.highstate",
         parameters: parameters!(
             "test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False"
+             pillar: any=None, failhard: any=None, concurrent=False, mock=False"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -338,7 +338,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.sls",
         parameters: parameters!(
             "mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -382,7 +382,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.test",
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
         ),
         runner: Runner::Engine,
         flags: &[
