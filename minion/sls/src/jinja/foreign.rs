@@ -11,7 +11,7 @@ use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
-pub const FOREIGN_FILTERS: [&str; 31] = [
+pub const FOREIGN_FILTERS: [&str; 30] = [
     "check_whitelist_blacklist",
     "combinations",
     "combinations_with_replacement",
@@ -22,7 +22,6 @@ pub const FOREIGN_FILTERS: [&str; 31] = [
     "gen_mac",
     "get_uid",
     "http_query",
-    "ip_host",
     "is_bin_file",
     "is_empty",
     "is_text_file",
