@@ -3,7 +3,7 @@
 
 use crate::data::{Value, pairs, python_str, template_error};
 use minijinja::Error;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 /// The position to pass for a keyword-only argument. No positional argument has this index.
 pub(super) const KEYWORD_ONLY: usize = usize::MAX;
@@ -14,12 +14,15 @@ pub(super) struct Arguments {
     pub keywords: Vec<(String, Value)>,
     /// The names of the keyword arguments that have not been read yet.
     unread: RefCell<Vec<String>>,
+    /// The number of positional arguments up to the last one that has been read.
+    read_count: Cell<usize>,
 }
 
 impl Arguments {
     pub(super) fn new(positional: Vec<Value>, keywords: Vec<(String, Value)>) -> Self {
         Self {
             unread: RefCell::new(keywords.iter().map(|(name, _)| name.clone()).collect()),
+            read_count: Cell::new(0),
             positional,
             keywords,
         }
@@ -35,13 +38,23 @@ impl Arguments {
         )
     }
 
-    /// Returns the argument that was passed at `position` or by the keyword `name`, and marks the
-    /// keyword as read.
+    /// Returns the argument that was passed at `position` or by the keyword `name`, and marks it
+    /// as read.
     pub(super) fn get(&self, position: usize, name: &str) -> Option<Value> {
         self.unread.borrow_mut().retain(|unread| unread != name);
+        if position < self.positional.len() {
+            self.read_count.set(self.read_count.get().max(position + 1));
+        }
+
         let named =
             || self.keywords.iter().find(|(keyword, _)| keyword == name).map(|(_, value)| value);
         self.positional.get(position).or_else(named).cloned()
+    }
+
+    /// Returns all positional arguments, and marks them as read.
+    pub(super) fn variadic(&self) -> &[Value] {
+        self.read_count.set(self.positional.len());
+        &self.positional
     }
 
     /// Returns the call argument at `position` or with the keyword `name`, but only if it is
@@ -94,9 +107,16 @@ impl Arguments {
         self.text_or(position, "delimiter", ":")
     }
 
-    /// Fails if a keyword argument has not been read. Ignoring an unsupported argument would give a
+    /// Fails if an argument has not been read. Ignoring an unsupported argument would give a
     /// different result than Salt's.
     pub(super) fn reject_unused(&self) -> Result<(), Error> {
+        if self.read_count.get() < self.positional.len() {
+            return Err(template_error(format!(
+                "argument {} is not supported by this filter or function; remove it",
+                self.read_count.get() + 1
+            )));
+        }
+
         self.unread.borrow().first().map_or(Ok(()), |name| {
             Err(template_error(format!(
                 "the argument '{name}' is not supported by this filter or \

@@ -109,12 +109,14 @@ fn percent(left: Value, right: Value) -> Result<Value, Error> {
         }
 
         // In Python, the remainder has the sign of the divisor.
-        if let (true, Some(dividend), Some(divisor)) =
-            (left.is_integer() && right.is_integer(), left.as_i64(), right.as_i64())
-        {
-            let dividend = i128::from(dividend);
-            let divisor = i128::from(divisor);
-            return Ok((((dividend % divisor + divisor) % divisor) as i64).into());
+        if left.is_integer() && right.is_integer() {
+            let divisor = i128::try_from(right)?;
+            let remainder = match i128::try_from(left.clone()) {
+                Ok(dividend) => dividend.wrapping_rem_euclid(divisor),
+                Err(_) => (u128::try_from(left)? % divisor.unsigned_abs()) as i128,
+            };
+            let remainder = if remainder == 0 { 0 } else { remainder + divisor.min(0) };
+            return Ok(i64::try_from(remainder).map_or_else(|_| remainder.into(), Value::from));
         }
 
         let dividend = f64::try_from(left)?;

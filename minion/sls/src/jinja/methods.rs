@@ -40,10 +40,7 @@ pub(super) fn call_python_method(
             )
         }
         "split" | "rsplit" => list_of(split(string, &arguments, method == "rsplit")?),
-        "splitlines" if arguments.flag(0, "keepends", false) => {
-            list_of(string.split_inclusive('\n'))
-        }
-        "splitlines" => list_of(string.lines()),
+        "splitlines" => list_of(split_lines(string, arguments.flag(0, "keepends", false))),
         "removeprefix" => {
             string.strip_prefix(&arguments.text(0, "prefix")?).unwrap_or(string).into()
         }
@@ -114,6 +111,22 @@ pub(super) fn call_python_method(
 pub(super) fn capitalize(word: &str) -> String {
     let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));
     first.to_uppercase() + &rest.to_lowercase()
+}
+
+/// Splits `text` at all characters that end a line in Python, like `str.splitlines`.
+pub(super) fn split_lines(text: &str, keep_ends: bool) -> Vec<&str> {
+    let is_break =
+        |c: char| matches!(c, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
+
+    let mut lines = Vec::new();
+    let mut rest = text;
+    while !rest.is_empty() {
+        let (length, ending) = rest.match_indices(is_break).next().unwrap_or((rest.len(), ""));
+        let end = length + if rest[length..].starts_with("\r\n") { 2 } else { ending.len() };
+        lines.push(&rest[..if keep_ends { end } else { length }]);
+        rest = &rest[end..];
+    }
+    lines
 }
 
 /// Centers `text` in `width` characters by padding it with `fill`, like Python's `str.center`.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// The filters that transform text but are not registered through `filters::add_filter`. They need
 /// their own wrapper, which marks a result as secret or untrusted if an input was.
-const UNTRACKED_FILTERS: [&str; 12] = [
+const UNTRACKED_FILTERS: [&str; 11] = [
     "title",
     "reverse",
     "split",
@@ -23,7 +23,6 @@ const UNTRACKED_FILTERS: [&str; 12] = [
     "load_yaml",
     "load_json",
     "quote",
-    "path_join",
     rewrite::PERCENT,
 ];
 

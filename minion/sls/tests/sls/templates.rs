@@ -45,3 +45,26 @@ fn the_zone_of_an_address_cannot_contain_yaml() {
     let text = renderer(&[]).render_text(BASE, "{{ 'fe80::1%a, b: c'|ipv6 }}", &Value::UNDEFINED);
     assert_eq!(text.as_deref(), Ok("None"));
 }
+
+#[test]
+fn to_bytes_accepts_utf8_as_its_encoding() {
+    let text = renderer(&[]).render_text(BASE, "{{ 'a'|to_bytes('UTF-8') }}", &Value::UNDEFINED);
+    assert_eq!(text.as_deref(), Ok("b'a'"));
+}
+
+#[test]
+fn filters_reject_arguments_and_values_that_they_do_not_support() {
+    check_errors(&[
+        ("'a'|to_bytes('latin-1')", "unsupported encoding 'latin-1'; use utf-8"),
+        ("'a'|indent(2, true, true, true)", "argument 4 is not supported by this filter"),
+        ("[1]|tojson('ab')", "'indent' of json and tojson must be a number of spaces"),
+        ("'a'|sha256|int(base=16)", "integers of more than 128 bits are not supported"),
+        ("none|to_num", "the filter to_num needs a string or a number, not none"),
+        ("[]|avg", "the filter avg needs one or more numbers"),
+        ("[1]|difference('a')", "cannot search a string for a value of type number"),
+        ("'a'|to_entries", "the filter to_entries needs a dictionary or a list"),
+        ("'a'|path_join(1)", "the filter path_join needs strings, not number"),
+        ("'a'|wordwrap(0)", "the width of wordwrap must be a positive integer"),
+        ("['abc']|urlencode", "urlencode needs a string, a dictionary or a list of pairs"),
+    ]);
+}

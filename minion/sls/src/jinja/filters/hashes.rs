@@ -1,7 +1,7 @@
 //! Filters for digests and encodings.
 
-use super::{Result, add_filter};
-use crate::data::{Value, ValueKind, python_str, template_error};
+use super::{Arguments, Result, add_filter};
+use crate::data::{Value, ValueKind, iterate, pairs, python_str, template_error};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use minijinja::Environment;
@@ -39,7 +39,10 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok([0..4, 4..6, 6..8, 8..10, 10..16].map(|part| hex::encode(&id[part])).join("-").into())
     });
 
-    add_filter(environment, &["to_bytes"], |value, _| Ok(Value::from_bytes(bytes(&value))));
+    add_filter(environment, &["to_bytes"], |value, arguments| {
+        require_utf8(arguments)?;
+        Ok(Value::from_bytes(bytes(&value)))
+    });
     add_filter(environment, &["base64_encode"], |value, _| {
         Ok(BASE64_STANDARD.encode(bytes(&value)).into())
     });
@@ -58,16 +61,50 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["urlencode"], |value, _| {
-        let encoded = minijinja::filters::urlencode(&value)?.to_string();
-
-        // Python encodes a map as a query string, with `+` for a space and with slashes escaped.
-        Ok(if value.kind() == ValueKind::Map {
-            encoded.replace("%20", "+").replace('/', "%2F")
-        } else {
-            encoded
+        if value.as_object().is_none() {
+            return Ok(percent_encode(&value, "/").into());
         }
-        .into())
+
+        // A map or a list of pairs becomes a query string, with `+` for a space.
+        let entries = if value.kind() == ValueKind::Map {
+            pairs(&value).into_iter().map(|(key, value)| vec![key, value]).collect()
+        } else {
+            iterate(&value)?.iter().map(iterate).collect::<Result<Vec<_>>>()?
+        };
+        let mut parameters = Vec::new();
+        for entry in &entries {
+            let [key, value] = &entry[..] else {
+                return Err(template_error(
+                    "urlencode needs a string, a dictionary or a list of pairs",
+                ));
+            };
+            parameters.push(format!("{}={}", percent_encode(key, ""), percent_encode(value, "")));
+        }
+        Ok(parameters.join("&").replace("%20", "+").into())
     });
+}
+
+/// Fails unless the filter's argument `encoding` is missing or names UTF-8.
+pub(super) fn require_utf8(arguments: &Arguments) -> Result<()> {
+    let encoding = arguments.text_or(0, "encoding", "utf-8");
+    if !matches!(encoding.to_ascii_lowercase().as_str(), "utf-8" | "utf_8" | "utf8") {
+        return Err(template_error(format!("unsupported encoding '{encoding}'; use utf-8")));
+    }
+    Ok(())
+}
+
+/// Encodes `value` for a URL. The unreserved characters of RFC 3986 and those in `safe` are kept.
+fn percent_encode(value: &Value, safe: &str) -> String {
+    let mut out = String::new();
+    for byte in bytes(value) {
+        let character = char::from(byte);
+        if byte.is_ascii_alphanumeric() || "-._~".contains(character) || safe.contains(character) {
+            out.push(character);
+        } else {
+            out += &format!("%{byte:02X}");
+        }
+    }
+    out
 }
 
 /// Returns the digest of `bytes` in hexadecimal. Fails unless `algorithm` is `md5`, `sha1`,

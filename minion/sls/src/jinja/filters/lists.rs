@@ -1,6 +1,6 @@
 //! Filters for lists.
 
-use super::{Result, add_filter, is_list};
+use super::{Arguments, Result, add_filter, is_list};
 use crate::data::values::sort;
 use crate::data::{
     List, Value, ValueKind, iterate, list_of, lookup_path, map_of, pairs, python_str,
@@ -39,23 +39,22 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["flatten"], |value, arguments| {
-        let levels = arguments.number(0, "levels", usize::MAX);
+        let levels = arguments.get(0, "levels").filter(|levels| !levels.is_none());
+        let levels = levels.map_or(usize::MAX, |levels| levels.as_usize().unwrap_or(0));
         let mut out = Vec::new();
         flatten(&value, levels, &mut out)?;
         if !arguments.flag(1, "preserve_nulls", false) {
-            out.retain(|item| !item.is_none());
+            out.retain(|item| !item.is_none() && !matches!(item.as_str(), Some("None" | "null")));
         }
         Ok(List::value(out))
     });
 
     add_filter(environment, &["zip_longest"], |value, arguments| {
-        let left = iterate(&value)?;
-        let right = iterate(&arguments.get(0, "other").unwrap_or_default())?;
+        let lists = iterate_all(&value, arguments)?;
         let fill = arguments.get(KEYWORD_ONLY, "fillvalue").unwrap_or(Value::from(()));
-        let item = |list: &[Value], index: usize| list.get(index).unwrap_or(&fill).clone();
-        Ok((0..left.len().max(right.len()))
-            .map(|index| tuple([item(&left, index), item(&right, index)]))
-            .collect())
+        let row =
+            |index: usize| tuple(lists.iter().map(|list| list.get(index).unwrap_or(&fill).clone()));
+        Ok((0..lists.iter().map(Vec::len).max().unwrap_or(0)).map(row).collect())
     });
 
     // `join` can take a nested attribute of each item instead of the item itself.
@@ -132,11 +131,31 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Appends the items of `value` to `out`, replacing nested lists with their items down to a depth
-/// of `levels`.
+/// Returns the items of `value` and of each positional argument. Fails if one is not iterable.
+pub(super) fn iterate_all(value: &Value, arguments: &Arguments) -> Result<Vec<Vec<Value>>> {
+    [value].into_iter().chain(arguments.variadic()).map(iterate).collect()
+}
+
+/// Implements Python's `item in container`, which searches a string for a substring. Fails if the
+/// container is not iterable, or if it is a string and the item is not.
+pub(super) fn contains(container: &Value, item: &Value) -> Result<bool> {
+    match (container.as_str(), item.as_str()) {
+        (Some(text), Some(part)) => Ok(text.contains(part)),
+        (Some(_), None) => Err(template_error(format!(
+            "cannot search a string for a value of type {}",
+            item.kind()
+        ))),
+        (None, _) => Ok(iterate(container)?.contains(item)),
+    }
+}
+
+/// Appends the items of `value` to `out`. Down to a depth of `levels`, a nested list is replaced
+/// with its items and a nested map with its keys.
 fn flatten(value: &Value, levels: usize, out: &mut Vec<Value>) -> Result<()> {
     for item in iterate(value)? {
-        if item.kind() == ValueKind::Seq && levels > 0 {
+        if matches!(item.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
+            && levels > 0
+        {
             flatten(&item, levels - 1, out)?;
         } else {
             out.push(item);
@@ -165,8 +184,6 @@ fn add_set_filters(environment: &mut Environment<'_>) {
     };
 
     add_binary_filter("union", |a, b| unique([a, b].concat()));
-    add_binary_filter("intersect", |a, b| unique(without(&a, &without(&a, &b))));
-    add_binary_filter("difference", |a, b| unique(without(&a, &b)));
     add_binary_filter("symmetric_difference", |a, b| {
         unique([without(&a, &b), without(&b, &a)].concat())
     });
@@ -174,6 +191,19 @@ fn add_set_filters(environment: &mut Environment<'_>) {
         let sides = [("new", list_of(without(&new, &old))), ("old", list_of(without(&old, &new)))];
         map_of(sides.into_iter().filter(|(_, items)| items.is_true()))
     });
+
+    for (name, keep_if) in [("intersect", true), ("difference", false)] {
+        add_filter(environment, &[name], move |value, arguments| {
+            let other = arguments.required(0, "lst2")?;
+            let mut kept = Vec::new();
+            for item in iterate(&value)? {
+                if contains(&other, &item)? == keep_if {
+                    kept.push(item);
+                }
+            }
+            Ok(unique(kept))
+        });
+    }
 
     add_filter(environment, &["unique"], |value, _| iterate(&value).map(unique));
     add_filter(environment, &["exactly_n_true", "exactly_one_true"], |value, arguments| {

@@ -1,8 +1,10 @@
 //! Filters that compare, query and change maps.
 
-use super::{Arguments, Result, add_filter};
+use super::{Arguments, Result, add_filter, is_list};
+use crate::data::values::entries_of;
 use crate::data::{
-    Map, Value, deep_copy, from_json, get, iterate, list_of, map_of, pairs, template_error, to_json,
+    Map, Value, ValueKind, deep_copy, from_json, get, iterate, list_of, map_of, pairs,
+    template_error, to_json,
 };
 use indexmap::IndexSet;
 use minijinja::Environment;
@@ -34,14 +36,31 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
     // These two convert between a map and a list of `{key, value}` entries.
     add_filter(environment, &["to_entries"], |value, _| {
+        let entries: Vec<(Value, Value)> = if value.kind() == ValueKind::Map {
+            pairs(&value)
+        } else if is_list(&value) {
+            (0_u64..).map(Value::from).zip(iterate(&value)?).collect()
+        } else {
+            return Err(template_error("the filter to_entries needs a dictionary or a list"));
+        };
         Ok(list_of(
-            pairs(&value).into_iter().map(|(key, value)| map_of([("key", key), ("value", value)])),
+            entries.into_iter().map(|(key, value)| map_of([("key", key), ("value", value)])),
         ))
     });
     add_filter(environment, &["from_entries"], |value, _| {
-        Ok(map_of(
-            iterate(&value)?.iter().map(|entry| (get(entry, "key"), get(entry, "value").into())),
-        ))
+        let mut entries = Vec::new();
+        for entry in iterate(&value)? {
+            // The names of the fields are case-insensitive. An entry without a key is skipped.
+            let fields = entries_of(&[entry])?;
+            let field = |name: &str| {
+                let has_name =
+                    |key: &Value| key.as_str().is_some_and(|key| key.eq_ignore_ascii_case(name));
+                fields.iter().rfind(|(key, _)| has_name(key)).map(|(_, value)| value.clone())
+            };
+            let key = ["key", "name"].into_iter().filter_map(field).find(Value::is_true);
+            entries.extend(key.map(|key| (key, Value::from(field("value")))));
+        }
+        Ok(map_of(entries))
     });
 
     // The remaining filters change the value at a nested key in place.

@@ -8,13 +8,14 @@ mod maps;
 mod numbers;
 mod patterns;
 mod strings;
+mod wordwrap;
 
 pub(super) use addresses::parse_subnet;
 pub(super) use hashes::digest;
 pub(super) use host::{random_string, strftime};
 
 use super::arguments::Arguments;
-use crate::data::python::{JsonStyle, json_dumps, json_string};
+use crate::data::python::{JsonStyle, format_number, json_dumps};
 use crate::data::{
     Value, ValueKind, YamlStyle, dump, from_json, iterate, load, lookup_path, python_str,
     template_error, to_mutable,
@@ -43,6 +44,7 @@ pub(super) fn register_all(environment: &mut Environment<'_>) {
     numbers::register(environment);
     patterns::register(environment);
     strings::register(environment);
+    wordwrap::register(environment);
 }
 
 /// Registers `apply` as a filter under each of `names`. Templates may pass its arguments by
@@ -60,7 +62,7 @@ fn add_filter(
 
 /// Registers `apply` as the filter `name`, wrapped in the steps that all filters share.
 ///
-/// The wrapper handles undefined input and rejects unknown keyword arguments. It also tracks values
+/// The wrapper handles undefined input and rejects unknown arguments. It also tracks values
 /// that derive from secrets, which must be masked in output, and from untrusted strings, which a
 /// minion controls and could use to inject YAML.
 fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, apply: Arc<FilterFn>) {
@@ -109,13 +111,13 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
 fn add_data_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["json"], |value, arguments| {
         let sort_keys = arguments.get(0, "sort_keys").is_none_or(|value| value.is_true());
-        let indent = arguments.get(1, "indent").and_then(|value| value.as_usize());
-        json_dumps(&value, JsonStyle { sort_keys, indent, ascii: false }).map(Value::from)
+        let indent = json_indent(arguments, 1)?;
+        json_dumps(&value, JsonStyle { sort_keys, indent, ascii: false })
+            .map(Value::from_safe_string)
     });
 
     add_filter(environment, &["tojson"], |value, arguments| {
-        let indent = arguments.get(0, "indent").filter(|value| !value.is_none());
-        let indent = indent.map(|value| value.as_usize().unwrap_or(usize::from(value.is_true())));
+        let indent = json_indent(arguments, 0)?;
         let mut out = json_dumps(&value, JsonStyle { sort_keys: false, indent, ascii: true })?;
 
         // Jinja's `tojson` escapes the characters that are special in HTML.
@@ -126,28 +128,19 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     });
 
     add_filter(environment, &["yaml"], |value, arguments| {
-        let flow_style = Some(arguments.get(0, "flow_style").is_none_or(|value| value.is_true()));
-        Ok(dump(&value, YamlStyle { flow_style, ..YamlStyle::default() })?.trim_end().into())
+        to_yaml(&value, arguments.get(0, "flow_style").unwrap_or_else(|| true.into()))
     });
 
     environment.add_filter("load_yaml", |text: String| parse_content("yaml", &text));
     environment.add_filter("load_json", |text: String| parse_content("json", &text));
     environment.add_filter("load_text", |text: String| text);
     add_filter(environment, &["yaml_dquote"], |value, _| {
-        Ok(json_string(&python_str(&value), /* ascii */ false).into())
+        Ok(double_quoted(&python_str(&value)).into())
     });
-
-    // In YAML's single quotes, a quote and a line break are each written twice.
     add_filter(environment, &["yaml_squote"], |value, _| {
-        Ok(format!("'{}'", python_str(&value).replace('\'', "''").replace('\n', "\n\n")).into())
+        Ok(single_quoted(&python_str(&value)).into())
     });
-
-    environment.add_filter("yaml_encode", |value: Value| match value.kind() {
-        ValueKind::Map | ValueKind::Seq => {
-            Err(template_error("yaml_encode() only works with YAML scalar data"))
-        }
-        _ => json_dumps(&value, JsonStyle::default()),
-    });
+    add_filter(environment, &["yaml_encode"], |value, _| yaml_scalar(&value).map(Value::from));
 
     add_filter(environment, &["default", "d"], |value, arguments| {
         let default = arguments.get(0, "default_value").unwrap_or_else(|| "".into());
@@ -169,9 +162,97 @@ fn add_data_filters(environment: &mut Environment<'_>) {
         ValueKind::String => {
             ["yes", "1", "true"].contains(&python_str(&value).to_lowercase().as_str())
         }
-        ValueKind::Number => f64::try_from(value).is_ok_and(|number| number >= 1.0),
+        // Salt treats every float and every tuple as false.
+        ValueKind::Number => value.is_integer() && value > Value::from(0),
+        _ if value.is_tuple() => false,
         _ => value.is_true(),
     });
+}
+
+/// Returns the number of spaces in the argument `indent` at `position`, or `None` if JSON is to be
+/// written on one line. Fails if the argument is not an integer.
+fn json_indent(arguments: &Arguments, position: usize) -> Result<Option<usize>> {
+    let Some(indent) = arguments.get(position, "indent").filter(|indent| !indent.is_none()) else {
+        return Ok(None);
+    };
+    let spaces = indent.as_i64().ok_or_else(|| {
+        template_error("the argument 'indent' of json and tojson must be a number of spaces")
+    })?;
+    Ok(Some(usize::try_from(spaces).unwrap_or(0)))
+}
+
+/// Writes `value` as YAML. A `flow_style` of none uses brackets only for the lists and maps that
+/// contain nothing but scalars.
+fn to_yaml(value: &Value, flow_style: Value) -> Result {
+    let flow_style = (!flow_style.is_none()).then(|| flow_style.is_true());
+    let text = dump(value, YamlStyle { flow_style, ..YamlStyle::default() })?;
+    Ok(Value::from_safe_string(text.trim_end().into()))
+}
+
+/// Writes `value` as a YAML scalar, with a string in double quotes. Fails if it is not a scalar.
+fn yaml_scalar(value: &Value) -> Result<String> {
+    if value.as_object().is_some() {
+        return Err(template_error("yaml_encode() only works with YAML scalar data"));
+    }
+    if value.kind() == ValueKind::String {
+        return Ok(double_quoted(&python_str(value)));
+    }
+    if value.kind() != ValueKind::Number {
+        return json_dumps(value, JsonStyle::default());
+    }
+
+    // YAML 1.1 reads a number as a float only if it has a dot.
+    let number = format_number(value);
+    Ok(if number.contains('.') {
+        number
+    } else {
+        number.replace('e', ".0e").replace("inf", ".inf").replace("nan", ".nan")
+    })
+}
+
+/// Returns `text` as a double-quoted YAML string that contains only printable ASCII characters.
+fn double_quoted(text: &str) -> String {
+    let mut out = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => out.extend(['\\', character]),
+            ' '..='~' => out.push(character),
+            '\0' => out += r"\0",
+            '\x07' => out += r"\a",
+            '\x08' => out += r"\b",
+            '\t' => out += r"\t",
+            '\n' => out += r"\n",
+            '\x0b' => out += r"\v",
+            '\x0c' => out += r"\f",
+            '\r' => out += r"\r",
+            '\x1b' => out += r"\e",
+            '\u{85}' => out += r"\N",
+            '\u{a0}' => out += r"\_",
+            '\u{2028}' => out += r"\L",
+            '\u{2029}' => out += r"\P",
+            _ => match u32::from(character) {
+                code @ ..=0xff => out += &format!("\\x{code:02X}"),
+                code @ 0x100..=0xffff => out += &format!("\\u{code:04X}"),
+                code => out += &format!("\\U{code:08X}"),
+            },
+        }
+    }
+    out + "\""
+}
+
+/// Returns `text` as a single-quoted YAML string.
+fn single_quoted(text: &str) -> String {
+    let mut out = String::from('\'');
+    for character in text.chars() {
+        // A quote is written twice. So is the first of several line breaks, because YAML drops it.
+        let is_first_break =
+            character == '\n' && !out.ends_with(['\n', '\u{85}', '\u{2028}', '\u{2029}']);
+        if character == '\'' || is_first_break {
+            out.push(character);
+        }
+        out.push(character);
+    }
+    out + "'"
 }
 
 /// Parses `content` in the format `kind` (`text`, `json` or `yaml`), for tags and filters such as

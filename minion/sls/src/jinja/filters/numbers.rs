@@ -1,7 +1,7 @@
 //! Filters that parse, convert and round numbers.
 
 use super::{Result, add_filter};
-use crate::data::{Value, ValueKind, items, python_str, template_error};
+use crate::data::{Value, ValueKind, iterate, python_str, template_error};
 use minijinja::Environment;
 
 /// Registers the filters that parse, convert and round numbers. A filter looks up each of its
@@ -10,35 +10,23 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     // `int` returns its `default` argument for anything that it cannot convert.
     add_filter(environment, &["int"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.into());
-        let radix = arguments.number(1, "base", 10) as u32;
-        if !(2..=36).contains(&radix) {
-            return Ok(default);
+        let base = arguments.number(1, "base", 10);
+        if value.is_integer() {
+            return Ok(value);
         }
 
-        let Some(text) = value.as_str().map(|text| text.trim().replace('_', "")) else {
-            // The value is not a string. Truncate a float, and turn a boolean into 0 or 1.
-            return Ok(match f64::try_from(value.clone()) {
-                Ok(_) if value.is_integer() => value.clone(),
-                Ok(number) => (number as i64).into(),
-                Err(_) if value.kind() == ValueKind::Bool => i64::from(value.is_true()).into(),
-                Err(_) => default,
-            });
-        };
-
         // Parse a string as an integer, or else as a float that is then truncated.
-        let digits = if radix == 16 { text.trim_start_matches("0x") } else { &text };
-        let integer = i64::from_str_radix(digits, radix).ok();
-        Ok(integer
-            .or_else(|| text.parse::<f64>().ok().map(|number| number as i64))
-            .map_or(default, Value::from))
+        match value.as_str().and_then(|text| integer_digits(text, base)) {
+            Some((digits, radix)) => integer(&digits, radix),
+            None => {
+                to_float(&value).filter(|number| number.is_finite()).map_or(Ok(default), truncate)
+            }
+        }
     });
 
     add_filter(environment, &["float"], |value, arguments| {
         let default = arguments.get(0, "default").unwrap_or_else(|| 0.0.into());
-        let number = value
-            .as_str()
-            .map_or_else(|| f64::try_from(value.clone()).ok(), |text| text.trim().parse().ok());
-        Ok(number.map_or(default, Value::from))
+        Ok(to_float(&value).map_or(default, Value::from))
     });
 
     add_filter(environment, &["round"], |value, arguments| {
@@ -59,41 +47,113 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         })
     });
 
-    // `to_num` leaves a value unchanged if it is not a number.
-    add_filter(environment, &["to_num", "str_to_num"], |value, _| {
-        let text = python_str(&value);
-        Ok(text
-            .parse::<i64>()
-            .map(Value::from)
-            .or(text.parse::<f64>().map(Value::from))
-            .unwrap_or(value))
-    });
-
+    add_filter(environment, &["to_num", "str_to_num"], |value, _| to_number(value));
     add_filter(environment, &["is_hex"], |value, _| {
-        let text = python_str(&value);
-        Ok((!text.is_empty()
-            && text.trim_start_matches("0x").bytes().all(|c| c.is_ascii_hexdigit()))
-        .into())
+        Ok(value.as_str().and_then(|text| integer_digits(text, 16)).is_some().into())
     });
 
     add_filter(environment, &["avg"], |value, _| {
-        let numbers = items(&value).into_iter().map(f64::try_from).collect::<Result<Vec<_>>>()?;
+        let items = if value.as_object().is_some() { iterate(&value)? } else { vec![value] };
+        let numbers: Option<Vec<f64>> = items.iter().map(to_float).collect();
+        let numbers = numbers
+            .filter(|numbers| !numbers.is_empty())
+            .ok_or_else(|| template_error("the filter avg needs one or more numbers"))?;
         Ok((numbers.iter().sum::<f64>() / numbers.len() as f64).into())
     });
 
-    add_filter(environment, &["human_to_bytes"], |value, _| {
-        parse_size(&python_str(&value).to_uppercase()).map(Value::from).ok_or_else(|| {
-            template_error(format!(
-                "invalid size '{value}' for human_to_bytes; use a form such as 2M"
-            ))
-        })
+    add_filter(environment, &["human_to_bytes"], |value, arguments| {
+        let default_unit = arguments.text_or(0, "default_unit", "B");
+        let is_metric = arguments.flag(1, "handle_metric", false);
+
+        // As in Salt, an invalid size counts as 0.
+        let size = parse_size(python_str(&value).trim(), &default_unit, is_metric);
+        truncate(size.unwrap_or(0.0))
     });
 }
 
-/// Parses an upper-case size such as `2M` or `1.5 GB` into bytes, with units that are powers
-/// of 1024. Returns `None` if the number or the unit is invalid.
-fn parse_size(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let power = "BKMGTPE".find(unit.chars().next().unwrap_or('B'))?;
-    Some((number.trim().parse::<f64>().ok()? * 1024_f64.powi(power as i32)) as u64)
+/// Implements `to_num`, which converts a string to an integer or else to a float, and truncates a
+/// float. Any other string is returned unchanged. Fails for none, lists and maps.
+pub(super) fn to_number(value: Value) -> Result {
+    if let Some((digits, radix)) = value.as_str().and_then(|text| integer_digits(text, 10)) {
+        return integer(&digits, radix);
+    }
+
+    match (value.as_str().is_some(), to_float(&value)) {
+        _ if value.is_integer() => Ok(value),
+        (false, Some(number)) if number.is_finite() => truncate(number),
+        (_, Some(number)) => Ok(number.into()),
+        (true, None) => Ok(value),
+        (false, None) => Err(template_error(format!(
+            "the filter to_num needs a string or a number, not {}",
+            value.kind()
+        ))),
+    }
+}
+
+/// Converts `value` as Python's `float()` does. Returns `None` where that raises an error.
+fn to_float(value: &Value) -> Option<f64> {
+    match value.as_str() {
+        Some(text) => without_underscores(text.trim(), 10)?.parse().ok(),
+        None if value.kind() == ValueKind::Bool => Some(u8::from(value.is_true()).into()),
+        None => f64::try_from(value.clone()).ok(),
+    }
+}
+
+/// Reads `text` as Python's `int(text, base)` does, where a base of 0 is taken from a prefix such
+/// as `0x`. Returns the digits with their sign, and their radix. Returns `None` if `text` is not an
+/// integer in that base.
+fn integer_digits(text: &str, base: usize) -> Option<(String, u32)> {
+    let text = text.trim().to_ascii_lowercase();
+    let (sign, unsigned) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+    let prefixed = [("0b", 2), ("0o", 8), ("0x", 16)].into_iter().find_map(|(prefix, radix)| {
+        let rest = unsigned.strip_prefix(prefix).filter(|_| base == 0 || base == radix)?;
+        Some((rest.strip_prefix('_').unwrap_or(rest), radix))
+    });
+    let (digits, radix) = prefixed.unwrap_or((unsigned, if base == 0 { 10 } else { base }));
+
+    let radix = u32::try_from(radix).ok().filter(|radix| (2..=36).contains(radix))?;
+    let digits = without_underscores(digits, radix)?;
+    let is_valid = !digits.is_empty() && digits.chars().all(|c| c.is_digit(radix));
+    is_valid.then(|| (format!("{sign}{digits}"), radix))
+}
+
+/// Removes the underscores that group the digits of a number. Returns `None` if an underscore is
+/// not between two digits.
+fn without_underscores(text: &str, radix: u32) -> Option<String> {
+    let is_digit = |c: char| c.is_digit(radix);
+    text.match_indices('_')
+        .all(|(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit))
+        .then(|| text.replace('_', ""))
+}
+
+/// Converts valid `digits` to an integer. Fails if it needs more than 128 bits.
+fn integer(digits: &str, radix: u32) -> Result {
+    i64::from_str_radix(digits, radix)
+        .map(Value::from)
+        .or_else(|_| i128::from_str_radix(digits, radix).map(Value::from))
+        .or_else(|_| u128::from_str_radix(digits, radix).map(Value::from))
+        .map_err(|_| template_error("integers of more than 128 bits are not supported"))
+}
+
+/// Returns the integer part of `number`. Fails if it needs more than 128 bits.
+fn truncate(number: f64) -> Result {
+    integer(&format!("{:.0}", number.trunc()), 10)
+}
+
+/// Parses a size such as `2M` or `1.5 GiB` into bytes. Units are powers of 1024, except that those
+/// such as `GB` are powers of 1000 if `is_metric` is set. Returns `None` if the number or the unit
+/// is invalid.
+fn parse_size(text: &str, default_unit: &str, is_metric: bool) -> Option<f64> {
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+    let unit = if unit.is_empty() { default_unit } else { unit.trim_start() }.to_lowercase();
+
+    let mut letters = unit.chars();
+    let power = "bkmgtpezy".find(letters.next()?)?;
+    let factor: f64 = match (power, letters.as_str()) {
+        (1.., "b") if is_metric => 1000.0,
+        (_, "") | (1.., "b" | "ib") => 1024.0,
+        _ => return None,
+    };
+    Some(number * factor.powi(power as i32))
 }

@@ -35,13 +35,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let regex = compile_regex(arguments, flags_position, "")?;
         let subject = python_str(&value);
 
-        // As Python does, turn `\n`, `\t` and `\r` in the replacement into control characters,
-        // unless their backslash is itself escaped.
-        let unescape =
-            |part: &str| part.replace(r"\n", "\n").replace(r"\t", "\t").replace(r"\r", "\r");
-
-        let template =
-            arguments.text(1, "val")?.split(r"\\").map(unescape).collect::<Vec<_>>().join(r"\\");
+        let template = unescape_replacement(&arguments.text(1, "val")?);
 
         // Replace each match, expanding group references such as `\1`.
         let mut out = String::new();
@@ -70,6 +64,36 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         first_match_groups(&value, &Arguments::from_values(&values), r"\A")
             .map(|captures| !captures.is_none())
     });
+}
+
+/// Turns escapes such as `\n` and `\0` in a replacement into the control characters that they mean
+/// in Python. Group references and escaped backslashes are left for [`Expander`].
+fn unescape_replacement(replacement: &str) -> String {
+    let mut out = String::new();
+    let mut chars = replacement.chars().peekable();
+    while let Some(character) = chars.next() {
+        if character != '\\' {
+            out.push(character);
+            continue;
+        }
+
+        match chars.next() {
+            Some('a') => out.push('\x07'),
+            Some('b') => out.push('\x08'),
+            Some('f') => out.push('\x0c'),
+            Some('n') => out.push('\n'),
+            Some('r') => out.push('\r'),
+            Some('t') => out.push('\t'),
+            Some('v') => out.push('\x0b'),
+            // This begins an octal escape, and does not refer to the entire match.
+            Some('0') => {
+                let digits = std::iter::from_fn(|| chars.next_if(|c| c.is_digit(8))?.to_digit(8));
+                out.extend(char::from_u32(digits.take(2).fold(0, |code, digit| code * 8 + digit)));
+            }
+            other => out.extend([character].into_iter().chain(other)),
+        }
+    }
+    out
 }
 
 /// Compiles the regular expression in the call's argument `rgx`, or takes it from this thread's

@@ -1,10 +1,11 @@
 //! Filters for strings.
 
 use super::add_filter;
+use super::lists::contains;
 use crate::data::{Value, iterate, python_str, template_error};
-use crate::jinja::methods::{capitalize, center};
+use crate::jinja::arguments::KEYWORD_ONLY;
+use crate::jinja::methods::{capitalize, center, split_lines};
 use minijinja::Environment;
-use minijinja::value::{Kwargs, Rest};
 
 /// Registers the string filters. Most of them convert other values to strings first, as Python's
 /// `str()` does. A filter looks up each of its `arguments` by position or by keyword.
@@ -43,16 +44,19 @@ pub(super) fn register(environment: &mut Environment<'_>) {
                                  example with `| string`",
                 )
             })?
-            .replace("\r\n", "\n");
+            .to_owned()
+            + "\n";
         let width = arguments.get(0, "width").unwrap_or_else(|| 4.into());
         let first = arguments.truthy(1, "first").is_some();
         let blank = arguments.truthy(2, "blank").is_some();
         let prefix =
             width.as_str().map_or_else(|| " ".repeat(width.as_usize().unwrap_or(4)), str::to_owned);
-        let lines = content.split('\n').enumerate().map(|(index, line)| {
-            let skip_indent = if index == 0 { !first } else { line.is_empty() && !blank };
-            if skip_indent { line.to_owned() } else { format!("{prefix}{line}") }
-        });
+        let lines = split_lines(&content, /* keep_ends */ false).into_iter().enumerate().map(
+            |(index, line)| {
+                let skip_indent = if index == 0 { !first } else { line.is_empty() && !blank };
+                if skip_indent { line.to_owned() } else { format!("{prefix}{line}") }
+            },
+        );
         Ok(lines.collect::<Vec<_>>().join("\n").into())
     });
 
@@ -86,13 +90,48 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         }
     });
 
-    environment.add_filter("path_join", |start: String, parts: Rest<String>| {
-        parts.iter().fold(start, |path, part| {
-            format!("{}/{}", path.trim_end_matches('/'), part.trim_start_matches('/'))
-        })
+    add_filter(environment, &["path_join"], |value, arguments| {
+        // This argument makes a difference only on Windows.
+        arguments.get(KEYWORD_ONLY, "use_posixpath");
+
+        let normalize = |part: &Value| {
+            part.as_str().map(normalize_path).ok_or_else(|| {
+                template_error(format!("the filter path_join needs strings, not {}", part.kind()))
+            })
+        };
+        let mut path = normalize(&value)?;
+        for part in arguments.variadic() {
+            if !path.ends_with('/') {
+                path.push('/');
+            }
+            path += normalize(part)?.trim_start_matches('/');
+        }
+        Ok(normalize_path(&path).into())
     });
 
     add_formatting_filters(environment);
+}
+
+/// Resolves `.` and `..` in `path` and removes redundant slashes, like Python's `os.path.normpath`.
+fn normalize_path(path: &str) -> String {
+    // POSIX gives exactly two leading slashes a meaning of their own.
+    let root = match path.len() - path.trim_start_matches('/').len() {
+        0 => "",
+        2 => "//",
+        _ => "/",
+    };
+
+    let mut parts: Vec<&str> = Vec::new();
+    for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        let is_resolved =
+            part == ".." && (parts.pop_if(|last| *last != "..").is_some() || !root.is_empty());
+        if !is_resolved {
+            parts.push(part);
+        }
+    }
+
+    let path = format!("{root}{}", parts.join("/"));
+    if path.is_empty() { ".".into() } else { path }
 }
 
 /// Registers the string filters for layout, letter case of identifiers, HTML escaping and
@@ -100,16 +139,6 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 fn add_formatting_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["center"], |value, arguments| {
         Ok(center(&python_str(&value), arguments.number(0, "width", 80), " ").into())
-    });
-
-    // minijinja's `wordwrap` takes only keyword arguments, so convert the positional ones.
-    add_filter(environment, &["wordwrap"], |value, arguments| {
-        let names =
-            ["width", "break_long_words", "wrapstring", "break_on_hyphens"].into_iter().enumerate();
-        let options: Kwargs = names
-            .filter_map(|(position, name)| Some((name, arguments.get(position, name)?)))
-            .collect();
-        minijinja_contrib::filters::wordwrap(&value, options)
     });
 
     add_filter(environment, &["to_snake_case"], |value, _| {
@@ -139,20 +168,36 @@ fn add_formatting_filters(environment: &mut Environment<'_>) {
         Ok(python_str(&value).split('_').enumerate().map(word).collect::<String>().into())
     });
 
-    add_filter(environment, &["e", "escape", "forceescape"], |value, _| {
-        let entities =
-            [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
-        Ok(entities
-            .iter()
-            .fold(python_str(&value), |text, (character, entity)| text.replace(character, entity))
-            .into())
+    add_filter(environment, &["e", "escape"], |value, _| Ok(escape_html(&value)));
+    add_filter(environment, &["forceescape"], |value, _| {
+        Ok(escape_html(&python_str(&value).into()))
     });
 
     add_filter(environment, &["contains_whitespace"], |value, _| {
         Ok(python_str(&value).contains(char::is_whitespace).into())
     });
     add_filter(environment, &["substring_in_list"], |value, arguments| {
-        let contains_value = |item: &Value| python_str(item).contains(&python_str(&value));
-        Ok(iterate(&arguments.required(0, "list_to_search")?)?.iter().any(contains_value).into())
+        let list = iterate(&arguments.required(0, "list_to_search")?)?;
+        for item in &list {
+            if contains(item, &value)? {
+                return Ok(true.into());
+            }
+        }
+        Ok(false.into())
     });
+}
+
+/// Escapes the characters that are special in HTML, unless `value` is marked as safe. The result is
+/// marked as safe, so that it is not escaped twice.
+pub(super) fn escape_html(value: &Value) -> Value {
+    if value.is_safe() {
+        return value.clone();
+    }
+
+    let entities = [("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ("\"", "&#34;"), ("'", "&#39;")];
+    Value::from_safe_string(
+        entities
+            .iter()
+            .fold(python_str(value), |text, (character, entity)| text.replace(character, entity)),
+    )
 }
