@@ -85,6 +85,11 @@ impl List {
         Value::from_object(Self { items: RwLock::new(items.collect()), view: Some(name) })
     }
 
+    /// Returns whether the list came from a map's `keys()`, `values()` or `items()`.
+    pub(crate) fn is_view(&self) -> bool {
+        self.view.is_some()
+    }
+
     /// Returns a copy of the current items, so that the caller can use them without holding the
     /// list's lock.
     pub fn items(&self) -> Vec<Value> {

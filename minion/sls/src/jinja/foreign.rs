@@ -11,7 +11,7 @@ use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
-pub const FOREIGN_FILTERS: [&str; 30] = [
+pub const FOREIGN_FILTERS: [&str; 29] = [
     "check_whitelist_blacklist",
     "combinations",
     "combinations_with_replacement",
@@ -35,7 +35,6 @@ pub const FOREIGN_FILTERS: [&str; 30] = [
     "mysql_to_dict",
     "permutations",
     "product",
-    "python",
     "rand_str",
     "random_hash",
     "random_sample",

@@ -68,6 +68,7 @@ pub(super) fn call_python_method(
             .map(capitalize)
             .collect::<String>()
             .into(),
+        "casefold" => casefold(string).into(),
         "swapcase" => {
             let swap = |c: char| {
                 if c.is_lowercase() {
@@ -111,6 +112,26 @@ pub(super) fn call_python_method(
 pub(super) fn capitalize(word: &str) -> String {
     let (first, rest) = word.split_at(word.chars().next().map_or(0, char::len_utf8));
     first.to_uppercase() + &rest.to_lowercase()
+}
+
+/// Applies Unicode's full case folding to `text`, like Python's `str.casefold`.
+fn casefold(text: &str) -> String {
+    let mut out = String::new();
+    for character in text.chars() {
+        match character {
+            // The dotless i has no folding, and Cherokee folds to upper case.
+            'ı' => out.push(character),
+            '\u{13a0}'..='\u{13fd}' | '\u{ab70}'..='\u{abbf}' => {
+                out.extend(character.to_uppercase())
+            }
+            // The step through upper case expands letters such as `ß`, and unifies those such as
+            // the two forms of sigma.
+            _ => out.extend(
+                character.to_lowercase().flat_map(char::to_uppercase).flat_map(char::to_lowercase),
+            ),
+        }
+    }
+    out
 }
 
 /// Splits `text` at all characters that end a line in Python, like `str.splitlines`.

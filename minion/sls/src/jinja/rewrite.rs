@@ -8,6 +8,7 @@
 //!   followed by a call that parses the text.
 //! - The template name in an import without context is marked, because such a template must see
 //!   its own location instead of its importer's.
+//! - `profile … endprofile` becomes `if true … endif`, which also has no scope of its own.
 //! - `do x` becomes `set`, because minijinja's `do` accepts only calls.
 //! - `'…' % x` becomes a filter, `'a' 'b'` gets a `~`, `for x in a, b` gets brackets, and
 //!   `x['get'](…)` becomes a method call.
@@ -318,8 +319,19 @@ impl<'a> Tag<'a> {
                 ));
                 self.with_content(&format!("set {name}"))
             }
+            // Salt only logs how long the block takes. The label is evaluated, but not used.
+            "profile" => {
+                let [_, Token { text: "as", .. }, label @ ..] = tokens else {
+                    return Err("invalid Jinja `profile` tag; write `profile as 'LABEL'`".into());
+                };
+                closing_tags.push("endif".into());
+                self.with_content(&format!(
+                    "set __done = ({}) %}}{{% if true",
+                    rewrite_expression(label)
+                ))
+            }
             "macro" => self.with_content(&begin_macro(tokens, after, closing_tags)),
-            "endload" | "endmacro" => {
+            "endload" | "endmacro" | "endprofile" => {
                 self.with_content(&closing_tags.pop().ok_or_else(|| {
                     format!("the Jinja tag {keyword} has no matching opening tag")
                 })?)

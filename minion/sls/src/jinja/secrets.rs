@@ -12,13 +12,12 @@ use std::sync::Arc;
 
 /// The filters that transform text but are not registered through `filters::add_filter`. They need
 /// their own wrapper, which marks a result as secret or untrusted if an input was.
-const UNTRACKED_FILTERS: [&str; 11] = [
+const UNTRACKED_FILTERS: [&str; 10] = [
     "title",
     "reverse",
     "split",
     "lines",
     "format",
-    "pprint",
     "striptags",
     "load_yaml",
     "load_json",
@@ -87,10 +86,7 @@ pub(super) fn track_derived(subject: Option<&Value>, arguments: &[Value], result
 /// untrusted strings, as text.
 pub(super) fn track_stringified_collection(filter: &str, subject: &Value, result: &Value) {
     // The serializers quote their output, and the other filters here return one item unchanged.
-    if matches!(
-        filter,
-        "json" | "tojson" | "yaml" | "pprint" | "first" | "last" | "min" | "max" | "random"
-    ) {
+    if matches!(filter, "json" | "tojson" | "yaml" | "first" | "last" | "min" | "max" | "random") {
         return;
     }
 

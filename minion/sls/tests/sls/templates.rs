@@ -68,3 +68,13 @@ fn filters_reject_arguments_and_values_that_they_do_not_support() {
         ("['abc']|urlencode", "urlencode needs a string, a dictionary or a list of pairs"),
     ]);
 }
+
+#[test]
+fn pprint_xmlattr_and_profile_reject_invalid_input() {
+    check_errors(&[
+        ("('a' * 90)|to_bytes|pprint", "pprint cannot wrap long bytes"),
+        ("{'a b': 1}|xmlattr", "invalid attribute name 'a b' for xmlattr"),
+        ("1|xmlattr", "xmlattr needs a dictionary, not number"),
+        ("1 }}{% profile 'a' %}{% endprofile %}{{ 1", "invalid Jinja `profile` tag"),
+    ]);
+}

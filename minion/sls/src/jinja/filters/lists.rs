@@ -1,5 +1,6 @@
 //! Filters for lists.
 
+use super::maps::require_pairs;
 use super::{Arguments, Result, add_filter, is_list};
 use crate::data::values::sort;
 use crate::data::{
@@ -107,13 +108,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
 
     // `dictsort` returns a map's pairs, sorted by key or by value.
     add_filter(environment, &["dictsort"], |value, arguments| {
-        if value.kind() != ValueKind::Map {
-            return Err(template_error(format!(
-                "dictsort needs a dictionary, not {}",
-                value.kind()
-            )));
-        }
-
+        let entries = require_pairs("dictsort", &value)?;
         let case_sensitive = arguments.truthy(0, "case_sensitive").is_some();
 
         // Sort by the pair's key (index 0) or by its value (index 1).
@@ -121,7 +116,7 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             usize::from(arguments.get(1, "by").is_some_and(|by| python_str(&by) == "value"));
         let reverse = arguments.truthy(2, "reverse").is_some();
         let mut items: Vec<Value> =
-            pairs(&value).into_iter().map(|(key, value)| tuple([key, value])).collect();
+            entries.into_iter().map(|(key, value)| tuple([key, value])).collect();
         sort(
             &mut items,
             |pair| sort_key(&pair.get_item_by_index(index).unwrap_or_default(), case_sensitive),

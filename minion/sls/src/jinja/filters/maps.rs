@@ -1,5 +1,6 @@
 //! Filters that compare, query and change maps.
 
+use super::strings::escape_html;
 use super::{Arguments, Result, add_filter, is_list};
 use crate::data::values::entries_of;
 use crate::data::{
@@ -32,6 +33,28 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             &serde_json::json!(found.map_err(|cause| template_error(cause.to_string()))?),
             /* ordered */ false,
         ))
+    });
+
+    // `xmlattr` writes the entries that have a value as the attributes of an XML element.
+    add_filter(environment, &["xmlattr"], |value, arguments| {
+        let mut out = String::new();
+        for (key, value) in require_pairs("xmlattr", &value)? {
+            if value.is_none() || value.is_undefined() {
+                continue;
+            }
+            if key
+                .as_str()
+                .is_none_or(|name| name.contains(|c: char| " \t\n\r\x0b\x0c/>=".contains(c)))
+            {
+                return Err(template_error(format!(
+                    "invalid attribute name '{key}' for xmlattr; use a string without whitespace, \
+                     '/', '>' or '='"
+                )));
+            }
+            out += &format!(" {}=\"{}\"", escape_html(&key), escape_html(&value));
+        }
+        Ok(if arguments.flag(0, "autospace", true) { out.as_str() } else { out.trim_start() }
+            .into())
     });
 
     // These two convert between a map and a list of `{key, value}` entries.
@@ -78,6 +101,14 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             Ok(map_of(old.iter().chain([&new]).flat_map(pairs)))
         })
     });
+}
+
+/// Returns the entries of `value`, which is the input of `filter`. Fails if it is not a map.
+pub(super) fn require_pairs(filter: &str, value: &Value) -> Result<Vec<(Value, Value)>> {
+    if value.kind() != ValueKind::Map {
+        return Err(template_error(format!("{filter} needs a dictionary, not {}", value.kind())));
+    }
+    Ok(pairs(value))
 }
 
 /// Returns a list of the items of `old`, if there is an old value, followed by `new`. Fails if

@@ -7,6 +7,7 @@ mod lists;
 mod maps;
 mod numbers;
 mod patterns;
+mod pprint;
 mod strings;
 mod wordwrap;
 
@@ -43,6 +44,7 @@ pub(super) fn register_all(environment: &mut Environment<'_>) {
     maps::register(environment);
     numbers::register(environment);
     patterns::register(environment);
+    pprint::register(environment);
     strings::register(environment);
     wordwrap::register(environment);
 }
