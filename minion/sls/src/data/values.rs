@@ -398,7 +398,9 @@ impl Object for List {
             "pop" => {
                 let (index,): (Option<i64>,) = from_args(args)?;
                 let popped = self.with_items(|current| {
-                    let position = clamp_index(index.unwrap_or(-1), current.len());
+                    let index = index.unwrap_or(-1);
+                    let start = if index < 0 { current.len() as i64 } else { 0 };
+                    let position = usize::try_from(start + index).ok()?;
                     (position < current.len()).then(|| current.remove(position))
                 });
                 popped.ok_or_else(|| {
