@@ -11,11 +11,7 @@ use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
-pub const FOREIGN_FILTERS: [&str; 29] = [
-    "check_whitelist_blacklist",
-    "combinations",
-    "combinations_with_replacement",
-    "compress",
+pub const FOREIGN_FILTERS: [&str; 15] = [
     "dns_check",
     "file_hashsum",
     "filter_by_networks",
@@ -25,21 +21,11 @@ pub const FOREIGN_FILTERS: [&str; 29] = [
     "is_bin_file",
     "is_empty",
     "is_text_file",
-    "json_decode_dict",
-    "json_decode_list",
-    "json_encode_dict",
-    "json_encode_list",
     "list_files",
     "mac_str_to_bytes",
-    "method_call",
-    "mysql_to_dict",
-    "permutations",
-    "product",
     "rand_str",
     "random_hash",
     "random_sample",
-    "skip",
-    "sorted_ignorecase",
     "xml",
 ];
 

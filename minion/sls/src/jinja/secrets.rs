@@ -86,7 +86,18 @@ pub(super) fn track_derived(subject: Option<&Value>, arguments: &[Value], result
 /// untrusted strings, as text.
 pub(super) fn track_stringified_collection(filter: &str, subject: &Value, result: &Value) {
     // The serializers quote their output, and the other filters here return one item unchanged.
-    if matches!(filter, "json" | "tojson" | "yaml" | "first" | "last" | "min" | "max" | "random") {
+    if matches!(
+        filter,
+        "json"
+            | "tojson"
+            | "yaml"
+            | "dict_to_sls_yaml_params"
+            | "first"
+            | "last"
+            | "min"
+            | "max"
+            | "random"
+    ) {
         return;
     }
 

@@ -140,6 +140,27 @@ fn a_grain_sets_no_key_in_a_text_that_is_changed_and_then_loaded() {
 }
 
 #[test]
+fn a_grain_sets_no_key_through_a_method_call_or_a_table() {
+    for text in [
+        "host: {{ grains.x | method_call('lower') }}",
+        "host: {{ (['|k|v|', grains.x] | mysql_to_dict('k')).a.v }}",
+    ] {
+        let hostile = render_pillar_with_grain("a.sls", text, "X|a|x\nteam: db|");
+        assert!(
+            hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")),
+            "{text}: {hostile:?}"
+        );
+    }
+}
+
+#[test]
+fn a_grain_sets_no_key_as_a_part_of_an_xml_attribute() {
+    let text = "host: a{{ {'b': 'c' ~ grains.x} | xmlattr }}";
+    let hostile = render_pillar_with_grain("a.sls", text, "<\nteam: db #");
+    assert!(hostile.as_ref().is_err_and(|cause| cause.contains("a printed grain")), "{hostile:?}");
+}
+
+#[test]
 fn no_filter_lets_a_grain_set_another_key() {
     let mut leaking = filters();
     leaking.retain(|name| {

@@ -73,8 +73,42 @@ fn filters_reject_arguments_and_values_that_they_do_not_support() {
 fn pprint_xmlattr_and_profile_reject_invalid_input() {
     check_errors(&[
         ("('a' * 90)|to_bytes|pprint", "pprint cannot wrap long bytes"),
+        ("{'a' * 500: [1, 2]}|pprint", "pprint cannot indent by more than 500 columns"),
         ("{'a b': 1}|xmlattr", "invalid attribute name 'a b' for xmlattr"),
         ("1|xmlattr", "xmlattr needs a dictionary, not number"),
         ("1 }}{% profile 'a' %}{% endprofile %}{{ 1", "invalid Jinja `profile` tag"),
     ]);
+}
+
+#[test]
+fn filters_for_lists_and_tables_reject_invalid_input() {
+    check_errors(&[
+        ("[1]|combinations(-1)", "the argument 'r' must be an integer of 0 or more"),
+        ("['a', 1]|sorted_ignorecase", "the filter sorted_ignorecase needs a list of strings"),
+        ("['|a|', '|1|']|mysql_to_dict('b')", "a table that has the column 'b'"),
+        ("['|' ~ 'a' * 257]|mysql_to_dict('b')", "column names of at most 256 characters"),
+        ("[1]|json_encode_dict", "json_encode_dict or json_decode_dict needs a dictionary"),
+        ("'a'|method_call('nothing')", "no method named nothing"),
+    ]);
+}
+
+#[test]
+fn the_size_of_combinations_is_limited() {
+    let too_large = "the combinations exceed the limit of 1000000 values";
+    check_errors(&[
+        ("range(100)|permutations", too_large),
+        ("range(100)|combinations(50)", too_large),
+        ("[1]|combinations_with_replacement(10 ** 15)", too_large),
+        ("[1]|product(repeat=10 ** 15)", too_large),
+    ]);
+}
+
+#[test]
+fn combinations_count_towards_the_limit_on_steps() {
+    let source = "{% for _ in range(8) %}{% do [1]|product(repeat=900000) %}{% endfor %}";
+    let result = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED);
+    assert!(
+        result.as_ref().is_err_and(|error| error.to_string().contains("200000000 steps")),
+        "{result:?}"
+    );
 }

@@ -58,6 +58,21 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok((0..lists.iter().map(Vec::len).max().unwrap_or(0)).map(row).collect())
     });
 
+    add_filter(environment, &["compress"], |value, arguments| {
+        let selectors = iterate(&arguments.required(0, "selectors")?)?;
+        let items = iterate(&value)?.into_iter().zip(selectors);
+        Ok(list_of(items.filter(|(_, selector)| selector.is_true()).map(|(item, _)| item)))
+    });
+
+    add_filter(environment, &["sorted_ignorecase"], |value, _| {
+        let mut items = iterate(&value)?;
+        if items.iter().any(|item| item.as_str().is_none()) {
+            return Err(template_error("the filter sorted_ignorecase needs a list of strings"));
+        }
+        items.sort_by_cached_key(|item| sort_key(item, /* case_sensitive */ false));
+        Ok(List::value(items))
+    });
+
     // `join` can take a nested attribute of each item instead of the item itself.
     add_filter(environment, &["join"], |value, arguments| {
         let separator =

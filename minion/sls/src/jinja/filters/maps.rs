@@ -1,14 +1,21 @@
 //! Filters that compare, query and change maps.
 
+use super::hashes::require_utf8;
+use super::numbers::to_number;
 use super::strings::escape_html;
 use super::{Arguments, Result, add_filter, is_list};
 use crate::data::values::entries_of;
 use crate::data::{
-    Map, Value, ValueKind, deep_copy, from_json, get, iterate, list_of, map_of, pairs,
+    Map, Value, ValueKind, deep_copy, from_json, get, items, iterate, list_of, map_of, pairs,
     template_error, to_json,
 };
+use crate::jinja::secrets::track_derived;
 use indexmap::IndexSet;
 use minijinja::Environment;
+
+/// The maximum number of characters in a column name for `mysql_to_dict`. Every row has a copy of
+/// each name, so a table in a grain could otherwise exhaust a master's memory.
+const COLUMN_NAME_MAX: usize = 256;
 
 /// Registers the filters that compare, query and change maps.
 pub(super) fn register(environment: &mut Environment<'_>) {
@@ -35,6 +42,26 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         ))
     });
 
+    // Despite their names, these filters all turn strings into bytes, and do not involve JSON.
+    add_filter(environment, &["json_encode_dict", "json_decode_dict"], |value, arguments| {
+        require_utf8(arguments)?;
+        require_pairs("json_encode_dict or json_decode_dict", &value)?;
+        Ok(encode_strings(&value))
+    });
+    add_filter(environment, &["json_encode_list", "json_decode_list"], |value, arguments| {
+        require_utf8(arguments)?;
+        Ok(list_of(iterate(&value)?.iter().map(encode_strings)))
+    });
+
+    add_filter(environment, &["mysql_to_dict"], |value, arguments| {
+        let lines = iterate(&value)?;
+        let rows = parse_table(&lines, &arguments.required(0, "key")?)?;
+
+        // The cells are as secret or untrusted as the lines that they were cut from.
+        track_derived(None, &lines, &rows);
+        Ok(rows)
+    });
+
     // `xmlattr` writes the entries that have a value as the attributes of an XML element.
     add_filter(environment, &["xmlattr"], |value, arguments| {
         let mut out = String::new();
@@ -51,7 +78,15 @@ pub(super) fn register(environment: &mut Environment<'_>) {
                      '/', '>' or '='"
                 )));
             }
-            out += &format!(" {}=\"{}\"", escape_html(&key), escape_html(&value));
+
+            // Track each part, because a grain within a longer string cannot always be recognised
+            // in the text of the entire map.
+            let [key, value] = [key, value].map(|part| {
+                let escaped = escape_html(&part);
+                track_derived(Some(&part), &[], &escaped);
+                escaped
+            });
+            out += &format!(" {key}=\"{value}\"");
         }
         Ok(if arguments.flag(0, "autospace", true) { out.as_str() } else { out.trim_start() }
             .into())
@@ -109,6 +144,59 @@ pub(super) fn require_pairs(filter: &str, value: &Value) -> Result<Vec<(Value, V
         return Err(template_error(format!("{filter} needs a dictionary, not {}", value.kind())));
     }
     Ok(pairs(value))
+}
+
+/// Returns a copy of `value` in which all strings are bytes, and all tuples are lists.
+fn encode_strings(value: &Value) -> Value {
+    if value.kind() == ValueKind::Map {
+        map_of(pairs(value).iter().map(|(key, value)| (encode_strings(key), encode_strings(value))))
+    } else if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) {
+        list_of(items(value).iter().map(encode_strings))
+    } else {
+        value.as_str().map_or_else(|| value.clone(), |text| Value::from_bytes(text.into()))
+    }
+}
+
+/// Parses the `lines` of a table as the `mysql` client prints it. Returns a map of the rows, by
+/// their value in the column `key`. Fails if a row lacks a column, or a name is too long.
+fn parse_table(lines: &[Value], key: &Value) -> Result {
+    let invalid = || {
+        template_error(format!(
+            "mysql_to_dict needs the lines of a table that has the column '{key}' and no \
+             missing cells"
+        ))
+    };
+
+    let mut header: Vec<&str> = Vec::new();
+    let mut rows = Vec::new();
+    for line in lines.iter().filter(|line| line.is_true()) {
+        let line = line.as_str().ok_or_else(invalid)?;
+        if line.starts_with('+') {
+            continue;
+        }
+
+        // The first line with a bar is the header.
+        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+        if header.len() < 2 {
+            if cells.iter().any(|name| name.chars().count() > COLUMN_NAME_MAX) {
+                return Err(template_error(format!(
+                    "mysql_to_dict needs column names of at most {COLUMN_NAME_MAX} characters"
+                )));
+            }
+            header = cells;
+            continue;
+        }
+
+        // The text before the first bar and after the last one is not a column.
+        let mut row = Vec::new();
+        for (column, name) in header.iter().enumerate().take(header.len() - 1).skip(1) {
+            let cell = *cells.get(column).ok_or_else(invalid)?;
+            row.push((*name, to_number(cell.into())?));
+        }
+        let row = map_of(row);
+        rows.push((get(&row, key.clone()).ok_or_else(invalid)?, row));
+    }
+    Ok(map_of(rows))
 }
 
 /// Returns a list of the items of `old`, if there is an old value, followed by `new`. Fails if

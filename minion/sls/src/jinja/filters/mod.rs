@@ -1,6 +1,7 @@
 //! The filters and tests of Jinja and Salt that minijinja lacks or implements differently.
 
 mod addresses;
+mod combinations;
 mod hashes;
 mod host;
 mod lists;
@@ -15,11 +16,11 @@ pub(super) use addresses::parse_subnet;
 pub(super) use hashes::digest;
 pub(super) use host::{random_string, strftime};
 
-use super::arguments::Arguments;
+use super::arguments::{Arguments, KEYWORD_ONLY};
 use crate::data::python::{JsonStyle, format_number, json_dumps};
 use crate::data::{
-    Value, ValueKind, YamlStyle, dump, from_json, iterate, load, lookup_path, python_str,
-    template_error, to_mutable,
+    Value, ValueKind, YamlStyle, dump, from_json, iterate, list_of, load, lookup_path, map_of,
+    python_str, template_error, to_mutable,
 };
 use minijinja::value::{Kwargs, Rest};
 use minijinja::{Environment, Error, State};
@@ -27,8 +28,9 @@ use std::sync::Arc;
 
 type Result<T = Value> = std::result::Result<T, Error>;
 
-/// The implementation of a filter, which takes the filtered value and the filter's arguments.
-type FilterFn = dyn Fn(Value, &Arguments) -> Result + Send + Sync;
+/// The implementation of a filter, which takes the state of the rendering, the filtered value and
+/// the filter's arguments.
+type FilterFn = dyn Fn(&State<'_, '_>, Value, &Arguments) -> Result + Send + Sync;
 
 /// Registers all of this crate's filters and tests.
 pub(super) fn register_all(environment: &mut Environment<'_>) {
@@ -38,6 +40,7 @@ pub(super) fn register_all(environment: &mut Environment<'_>) {
     add_data_filters(environment);
     add_tests(environment);
     addresses::register(environment);
+    combinations::register(environment);
     hashes::register(environment);
     host::register(environment);
     lists::register(environment);
@@ -56,7 +59,10 @@ fn add_filter(
     names: &[&'static str],
     apply: impl Fn(Value, &Arguments) -> Result + Send + Sync + 'static,
 ) {
-    let apply: Arc<FilterFn> = Arc::new(apply);
+    let apply: Arc<FilterFn> =
+        Arc::new(move |_: &State<'_, '_>, value: Value, arguments: &Arguments| {
+            apply(value, arguments)
+        });
     for name in names {
         add_wrapped_filter(environment, name, apply.clone());
     }
@@ -83,7 +89,7 @@ fn add_wrapped_filter(environment: &mut Environment<'_>, name: &'static str, app
             // `Arguments` expects the keyword arguments as the last value.
             values.push(named.into());
             let arguments = Arguments::from_values(&values);
-            let result = apply(value.clone(), &arguments)?;
+            let result = apply(state, value.clone(), &arguments)?;
 
             // Track secrets and untrusted strings, unless the filter only selects values without
             // changing them. `join` does change a string, which it treats as a list of characters.
@@ -120,7 +126,9 @@ fn add_data_filters(environment: &mut Environment<'_>) {
 
     add_filter(environment, &["tojson"], |value, arguments| {
         let indent = json_indent(arguments, 0)?;
-        let mut out = json_dumps(&value, JsonStyle { sort_keys: false, indent, ascii: true })?;
+        let sort_keys = arguments.flag(KEYWORD_ONLY, "sort_keys", false);
+        let ascii = arguments.flag(KEYWORD_ONLY, "ensure_ascii", true);
+        let mut out = json_dumps(&value, JsonStyle { sort_keys, indent, ascii })?;
 
         // Jinja's `tojson` escapes the characters that are special in HTML.
         for character in ['<', '>', '&', '\''] {
@@ -132,6 +140,31 @@ fn add_data_filters(environment: &mut Environment<'_>) {
     add_filter(environment, &["yaml"], |value, arguments| {
         to_yaml(&value, arguments.get(0, "flow_style").unwrap_or_else(|| true.into()))
     });
+
+    // `dict_to_sls_yaml_params` writes a map as the arguments of a state: a list of one-entry maps.
+    add_filter(environment, &["dict_to_sls_yaml_params"], |value, arguments| {
+        let entries = maps::require_pairs("dict_to_sls_yaml_params", &value)?;
+        let parameters = list_of(entries.into_iter().map(|entry| map_of([entry])));
+        to_yaml(&parameters, arguments.get(0, "flow_style").unwrap_or_else(|| false.into()))
+    });
+
+    environment.add_filter("skip", |_: Value| "");
+
+    // The method itself tracks what it derives from secrets and untrusted strings. Salt returns
+    // none for an unknown method. That is an error here, because Python may have the method.
+    environment.add_filter(
+        "method_call",
+        |state: &mut State<'_, '_>,
+         value: Value,
+         name: String,
+         Rest(mut values): Rest<Value>,
+         named: Kwargs| {
+            if named.args().next().is_some() {
+                values.push(named.into());
+            }
+            value.call_method(state, &name, &values)
+        },
+    );
 
     environment.add_filter("load_yaml", |text: String| parse_content("yaml", &text));
     environment.add_filter("load_json", |text: String| parse_content("json", &text));

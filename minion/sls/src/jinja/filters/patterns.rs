@@ -1,7 +1,7 @@
 //! Filters and tests that use Python's regular expressions.
 
 use super::{Arguments, Result, add_filter};
-use crate::data::{Value, python_str, template_error, tuple};
+use crate::data::{Value, fnmatch, iterate, python_str, template_error, tuple};
 use fancy_regex::{Expander, Regex};
 use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
@@ -18,7 +18,7 @@ thread_local! {
     static COMPILED: RefCell<HashMap<String, Rc<Regex>>> = RefCell::default();
 }
 
-/// Registers the `regex_*` filters and the test `match`.
+/// Registers the `regex_*` filters, `check_whitelist_blacklist` and the test `match`.
 pub(super) fn register(environment: &mut Environment<'_>) {
     // The last argument is put before the pattern: nothing to search anywhere, or `\A` to match
     // only at the start.
@@ -59,11 +59,45 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok(python_str(&value).chars().flat_map(escaped).collect::<String>().into())
     });
 
+    // A value passes if it is not on the blacklist, and is on the whitelist if there is one.
+    add_filter(environment, &["check_whitelist_blacklist"], |value, arguments| {
+        let is_on = |position: usize, name: &str| {
+            arguments.truthy(position, name).map(|list| matches_any(&value, &list)).transpose()
+        };
+        let is_allowed = is_on(0, "whitelist")?.unwrap_or(true);
+        let is_denied = is_on(1, "blacklist")?.unwrap_or(false);
+        Ok((is_allowed && !is_denied).into())
+    });
+
     environment.add_test("match", |value: Value, mut values: Rest<Value>, named: Kwargs| {
         values.push(named.into());
         first_match_groups(&value, &Arguments::from_values(&values), r"\A")
             .map(|captures| !captures.is_none())
     });
+}
+
+/// Returns whether `value` is a string that matches one of `patterns`, as a glob or as a regular
+/// expression. `patterns` is a string or a list. Fails if a match is too expensive.
+fn matches_any(value: &Value, patterns: &Value) -> Result<bool> {
+    let patterns =
+        if patterns.as_str().is_some() { vec![patterns.clone()] } else { iterate(patterns)? };
+    let Some(text) = value.as_str() else { return Ok(false) };
+
+    for pattern in patterns.iter().filter_map(Value::as_str) {
+        if fnmatch(pattern, text) {
+            return Ok(true);
+        }
+
+        // A glob need not be a valid regular expression. As in Salt, only the last alternative of
+        // an expression has to reach the end of the text.
+        if !pattern.starts_with(['*', '+', '?'])
+            && let Ok(regex) = cached_regex(format!(r"\A(?:{pattern}\Z)"))
+            && regex.is_match(text).map_err(|cause| template_error(cause.to_string()))?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Turns escapes such as `\n` and `\0` in a replacement into the control characters that they mean
@@ -103,7 +137,11 @@ fn unescape_replacement(replacement: &str) -> String {
 fn compile_regex(arguments: &Arguments, flags_position: usize, anchor: &str) -> Result<Rc<Regex>> {
     let case = if arguments.flag(flags_position, "ignorecase", false) { "(?i)" } else { "" };
     let lines = if arguments.flag(flags_position + 1, "multiline", false) { "(?m)" } else { "" };
-    let pattern = format!("{case}{lines}{anchor}(?:{})", arguments.text(0, "rgx")?);
+    cached_regex(format!("{case}{lines}{anchor}(?:{})", arguments.text(0, "rgx")?))
+}
+
+/// Compiles `pattern`, or takes it from this thread's cache. Fails if it is invalid.
+fn cached_regex(pattern: String) -> Result<Rc<Regex>> {
     COMPILED.with_borrow_mut(|cache| {
         if let Some(regex) = cache.get(&pattern) {
             return Ok(regex.clone());

@@ -7,11 +7,16 @@ use super::{Result, add_filter};
 use crate::data::python::repr;
 use crate::data::{List, Map, Value, ValueKind, items, list_of, pairs, template_error, tuple};
 use crate::jinja::methods::split_lines;
+use crate::jinja::secrets::track_derived;
 use minijinja::Environment;
 use saltern_wire::value::quoted;
 
 /// The number of characters that a line should not exceed.
 const WIDTH: usize = 80;
+
+/// The maximum column at which a value can start. Each line of a value is indented by the length
+/// of its key, so a grain with a long key and many items could otherwise exhaust a master's memory.
+const INDENT_MAX: usize = 500;
 
 /// The text before the list of an ordered map's entries.
 const ORDERED_OPEN: &str = "OrderedDict(";
@@ -100,11 +105,17 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Writes `value` on as many lines as it needs. Fails for bytes that do not fit on one line.
+/// Writes `value` on as many lines as it needs. Fails for bytes that do not fit on one line, and
+/// if the indentation exceeds [`INDENT_MAX`].
 fn lay_out(value: &Value, margins: Margins) -> Result<String> {
     let line = one_line(value, /* sort_keys */ true);
     if margins.fit(&line) || !value.is_true() {
         return Ok(line);
+    }
+    if margins.left > INDENT_MAX {
+        return Err(template_error(format!(
+            "pprint cannot indent by more than {INDENT_MAX} columns; use shorter keys, or `| json`"
+        )));
     }
 
     if is_ordered(value) {
@@ -114,8 +125,12 @@ fn lay_out(value: &Value, margins: Margins) -> Result<String> {
         collection.lay_out(margins)
     } else if value.kind() == ValueKind::Bytes {
         Err(template_error("pprint cannot wrap long bytes; convert them to a string first"))
+    } else if let Some(literals) = value.as_str().and_then(|text| split_string(text, margins)) {
+        // Track each string that is split, even if the result also has an intact copy of it.
+        track_derived(Some(value), &[], &literals.as_str().into());
+        Ok(literals)
     } else {
-        Ok(value.as_str().and_then(|text| split_string(text, margins)).unwrap_or(line))
+        Ok(line)
     }
 }
 
