@@ -4,8 +4,9 @@
 //! Only the minion's id and its labels cannot be forged.
 //!
 //! **Caveats.** The targets of top files are parsed, but templates are only searched for the words
-//! `grains` and `pillarenv`. That search covers top files, includes, files with encrypted values,
-//! and lines that set a key on which an external pillar source depends.
+//! `grains` and `pillarenv`, and for quoted targets on lines that call `ifelse`. That search covers
+//! top files, includes, files with encrypted values, and lines that set a key on which an external
+//! pillar source depends.
 
 use crate::data::{Value, get, items, pairs, python_str};
 use crate::error::{Error, SourceLocation};
@@ -28,7 +29,7 @@ pub const EXTERNAL_PATH_KEYS: &str = "__external_path_keys";
 pub struct Exposure {
     /// The file and line of the target or template tag.
     pub location: SourceLocation,
-    /// The target expression. For a template, this is `grains.NAME` or `opts.pillarenv`.
+    /// The target expression. For a template, this can also be `grains.NAME` or `opts.pillarenv`.
     pub target: String,
     /// The names of the SLS files that the grain selects, or a description such as "which include".
     pub sls: String,
@@ -75,13 +76,13 @@ pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
             // `find_in_template` tells the report what the grain selects.
             match file {
                 Ok(Some((path, source))) if path == TOP_FILE => {
-                    exposures.extend(find_in_template(&path, &source, "which SLS"))
+                    exposures.extend(find_in_template(renderer, &path, &source, "which SLS"))
                 }
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
-                    exposures.extend(find_in_template(&path, &source, &sls))
+                    exposures.extend(find_in_template(renderer, &path, &source, &sls))
                 }
                 Ok(Some((path, source))) => {
-                    let grain_uses = find_in_template(&path, &source, "which include");
+                    let grain_uses = find_in_template(renderer, &path, &source, "which include");
                     let lines = include_lines(&source);
                     exposures.extend(
                         grain_uses
@@ -106,7 +107,7 @@ fn find_in_path_keys(renderer: &Renderer, path: &str, source: &str) -> Vec<Expos
         key.is_some_and(|key| keys.contains(&key.into()))
     };
     let lines: Vec<&str> = source.lines().collect();
-    let mut exposures = find_in_template(path, source, "which path of ext_pillar");
+    let mut exposures = find_in_template(renderer, path, source, "which path of ext_pillar");
     exposures.retain(|exposure| sets_key(lines[exposure.location.line - 1]));
     exposures
 }
@@ -164,7 +165,7 @@ fn uses_forgeable_grain(renderer: &Renderer, kind: &str, target: &str, depth: us
 
 /// Finds the lines of the template `source` that have a Jinja tag and mention a forgeable grain or
 /// `pillarenv`. `sls` describes the pillar data that these lines select.
-fn find_in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
+fn find_in_template(renderer: &Renderer, path: &str, source: &str, sls: &str) -> Vec<Exposure> {
     let tag_lines =
         (1..).zip(source.lines()).filter(|(_, text)| text.contains("{%") || text.contains("{{"));
 
@@ -173,8 +174,9 @@ fn find_in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
             text.split("grains").skip(1).filter_map(|rest| words(rest).find(|word| *word != "get"));
         let grain =
             grain_names.find(|grain| !is_unforgeable(grain)).map(|grain| format!("grains.{grain}"));
-        let target =
-            grain.or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))?;
+        let target = grain
+            .or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))
+            .or_else(|| forgeable_ifelse_target(renderer, text))?;
         Some(Exposure {
             location: SourceLocation { file: path.into(), line },
             target,
@@ -182,6 +184,15 @@ fn find_in_template(path: &str, source: &str, sls: &str) -> Vec<Exposure> {
         })
     };
     tag_lines.filter_map(exposure).collect()
+}
+
+/// Returns the first quoted target after `ifelse` in `line` that depends on a forgeable grain.
+fn forgeable_ifelse_target(renderer: &Renderer, line: &str) -> Option<String> {
+    let (_, arguments) = line.split_once("ifelse")?;
+    arguments
+        .split(['\'', '"'])
+        .find(|target| uses_forgeable_grain(renderer, "compound", target, 0))
+        .map(str::to_owned)
 }
 
 /// Splits `text` into words made of letters, digits, `_`, `-` and `*`.

@@ -101,6 +101,7 @@ pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
         ("match", "glob" | "pcre" | "list" | "ipcidr" | "compound") => matches,
         ("match", "grain" | "grain_pcre" | "pillar" | "pillar_pcre") => matches,
         ("match", "filter_by") => match_filter_by,
+        ("match", "ifelse") => match_ifelse,
         ("network", "ip_in_subnet") => ip_in_subnet,
         ("network", "calc_net") => calc_net,
         // Digests, randomness, the time and logging.
@@ -569,23 +570,62 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// minion, or else the default entry.
 fn match_filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let lookup = arguments.required(0, "lookup")?;
-    let mut matcher = scope.renderer.matcher();
-    matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
+    let found = first_match(scope, &lookup, arguments, /* positions */ [1, 2, 3, 4])?;
+    Ok(found.or_else(|| get(&lookup, arguments.text_or(5, "default", "default"))).into())
+}
 
-    for (target, value) in pairs(&lookup) {
-        if matcher
-            .matches(&arguments.text_or(1, "tgt_type", "compound"), &python_str(&target), ":")
-            .map_err(template_error)?
-        {
-            let Some(over) = arguments.truthy(3, "merge") else { return Ok(value) };
-            return Ok(merge_in_place(
-                &value,
-                &require_map(over)?,
-                arguments.flag(4, "merge_lists", false),
-            ));
+/// Implements `match.ifelse`, whose arguments are pairs of a target and a value, followed by a
+/// default. Returns the value of the first target that matches the minion.
+fn match_ifelse(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let branches = arguments.variadic().chunks_exact(2);
+    let [default] = branches.remainder() else {
+        return Err(template_error(
+            "ifelse needs an odd number of arguments: pairs of a target and a value, and a default",
+        ));
+    };
+
+    // `true` matches every minion, and `false` none. As in Salt, a repeated target keeps its first
+    // position and gets its last value.
+    let mut lookup = Vec::new();
+    for branch in branches {
+        match branch[0].as_str() {
+            Some(target) => lookup.push((target, branch[1].clone())),
+            None if branch[0].kind() != ValueKind::Bool => {
+                return Err(template_error("a condition of ifelse must be a target or a boolean"));
+            }
+            None if branch[0].is_true() => lookup.push(("*", branch[1].clone())),
+            None => {}
         }
     }
-    Ok(get(&lookup, arguments.text_or(5, "default", "default")).into())
+
+    let found = first_match(scope, &map_of(lookup), arguments, [KEYWORD_ONLY; 4])?;
+    arguments.reject_unused()?;
+    Ok(found.unwrap_or_else(|| default.clone()))
+}
+
+/// Returns the value of the first target in the map `lookup` that matches the minion, or `None` if
+/// no target matches. Fails if a target is invalid.
+///
+/// `positions` are those of the arguments `tgt_type`, `minion_id`, `merge` and `merge_lists`.
+fn first_match(
+    scope: &CallScope<'_>,
+    lookup: &Value,
+    arguments: &Arguments,
+    positions: [usize; 4],
+) -> Result<Option<Value>> {
+    let mut matcher = scope.renderer.matcher();
+    let kind = arguments.text_or(positions[0], "tgt_type", "compound");
+    matcher.id = arguments.text_or(positions[1], "minion_id", &matcher.id);
+    let over = arguments.truthy(positions[2], "merge");
+    let merge_lists = arguments.flag(positions[3], "merge_lists", false);
+
+    for (target, value) in pairs(lookup) {
+        if matcher.matches(&kind, &python_str(&target), ":").map_err(template_error)? {
+            let Some(over) = over else { return Ok(Some(value)) };
+            return Ok(Some(merge_in_place(&value, &require_map(over)?, merge_lists)));
+        }
+    }
+    Ok(None)
 }
 
 /// Implements `network.ip_in_subnet`. An invalid address or network gives false.

@@ -2,12 +2,14 @@
 //! whose calls [`super::rewrite`] inserts.
 
 use super::arguments::Arguments;
+use super::salt::Salt;
 use super::{filters, rewrite};
 use crate::data::python::repr;
 use crate::data::values::{check_acyclic, entries_of};
 use crate::data::{
     Map, Value, ValueKind, items, map_of, python_str, template_error, to_mutable, tuple,
 };
+use crate::tree::BASE;
 use minijinja::formatting::{FormatStyle, format};
 use minijinja::value::{Kwargs, Object, ObjectRepr, Rest};
 use minijinja::{Environment, Error, State};
@@ -91,6 +93,16 @@ pub(super) fn register(jinja: &mut Environment<'_>) {
     jinja.add_filter(rewrite::PERCENT, percent);
     jinja.add_function("raise", |message: String| Err::<Value, _>(template_error(message)));
     jinja.add_function("cycler", |items: Rest<Value>| minijinja_contrib::globals::cycler(items.0));
+
+    // `ifelse` is another name for `salt['match.ifelse']`, which reads no files of an environment.
+    jinja.add_function(
+        "ifelse",
+        |state: &mut State<'_, '_>, mut values: Rest<Value>, named: Kwargs| {
+            values.push(named.into());
+            let salt = super::current_renderer().map(|renderer| Salt::value(&renderer, BASE));
+            salt.unwrap_or_default().call_method(state, "match.ifelse", &values)
+        },
+    );
 
     for (name, ordered) in [("dict", false), ("odict", true)] {
         jinja.add_function(name, move |mut values: Rest<Value>, named: Kwargs| {

@@ -169,6 +169,16 @@ fn a_grain_that_selects_an_include_is_reported_as_an_exposure() {
     assert_eq!(exposures, ["a.sls:3: 'grains.role' decides who gets which include"]);
 }
 
+#[test]
+fn a_grain_target_of_ifelse_that_selects_an_include_is_reported_as_an_exposure() {
+    let text =
+        "include:\n  - {{ ifelse('G@role:db', 'b', 'c') }}\n  - {{ ifelse('db*', 'd', 'e') }}";
+    let exposures = pillar::find_exposures(&super::renderer(&[("a.sls", text)]));
+    let exposures: Vec<String> =
+        exposures.expect("it renders").iter().map(ToString::to_string).collect();
+    assert_eq!(exposures, ["a.sls:2: 'G@role:db' decides who gets which include"]);
+}
+
 /// Checks that a minion cannot have the master decrypt a PGP message by sending it in a grain.
 ///
 /// `<own>` and `<loot>` stand for PGP messages, and the test's decryption turns their text into

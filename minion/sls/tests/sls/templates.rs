@@ -112,3 +112,13 @@ fn combinations_count_towards_the_limit_on_steps() {
         "{result:?}"
     );
 }
+
+#[test]
+fn ifelse_returns_the_value_of_the_first_matching_target() {
+    let source = "{{ ifelse('db*', 1, 'web*', 2, 3) }} {{ ifelse('db*', 1, 2, minion_id='db-1') }}";
+    assert_eq!(renderer(&[]).render_text(BASE, source, &Value::UNDEFINED).as_deref(), Ok("2 1"));
+    check_errors(&[
+        ("ifelse('*', 1)", "ifelse needs an odd number of arguments"),
+        ("ifelse(1, 2, 3)", "a condition of ifelse must be a target or a boolean"),
+    ]);
+}
