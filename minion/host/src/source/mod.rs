@@ -72,6 +72,11 @@ impl ContentSource {
         self.source() == Source::Remote
     }
 
+    /// Returns whether the source is a `salt://` URL.
+    pub fn is_from_tree(&self) -> bool {
+        matches!(self.source(), Source::Tree { .. })
+    }
+
     /// Returns an error message if the source is a local file that does not exist. An earlier state
     /// could still create it.
     pub fn missing_local_file(&self, host: &Host) -> Option<String> {
@@ -141,14 +146,14 @@ impl ContentSource {
         Ok(Some(self.checksum.get_or_init(|| checksum)))
     }
 
-    /// Fetches the source and verifies its signature, if the state specifies one. A download's hash
-    /// is verified too.
+    /// Fetches the source and verifies its signature, if the state specifies one. The hash is
+    /// verified too, unless the source is in the state tree.
     ///
     /// Fails if the source cannot be fetched or does not pass verification.
     pub fn fetch(&self, host: &Host) -> Result<Fetched, FunctionError> {
         let fetched =
             self.downloaded.take().map_or_else(|| self.fetch_unverified(host, &self.url), Ok)?;
-        if self.is_remote() {
+        if !self.is_from_tree() {
             self.check_hash(host, &fetched)?;
         }
         self.check_signature(host, &fetched, "signature")?;

@@ -202,8 +202,9 @@ impl Extraction {
             return Ok(archive);
         }
 
+        // Unlike other states, this one also verifies the hash of a `salt://` source.
         let archive = self.origin.fetch(host)?;
-        if !self.origin.is_remote() {
+        if self.origin.is_from_tree() {
             self.origin.check_hash(host, &archive)?;
         }
         Ok(self.archive.get_or_init(|| archive))

@@ -56,27 +56,23 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::missing_prerequisite(problem);
     }
 
-    if origin.is_remote() {
-        // The checksum of a template says nothing about the rendered file.
-        let checksum = origin.checksum(host)?.filter(|_| args.non_empty("template").is_none());
-        let Some(old) = host.open(&file.path)? else {
-            // The file is new, so the download can wait until the change is applied.
-            return CheckOutcome::needs_change(
-                file.predicted_result(json!({"newfile": file.name})),
-                move |host| {
-                    let content = Content::from_source(host, &file.args, &origin, &file.name)?;
-                    file.compare(host, Some(content))?.apply(host)
-                },
-            );
-        };
+    // The checksum of a template says nothing about the rendered file.
+    let is_template = args.non_empty("template").is_some();
+    let checksum =
+        if origin.is_from_tree() { None } else { origin.checksum(host)?.filter(|_| !is_template) };
 
-        // If the file already has the expected checksum, skip the download.
-        if let Some(checksum) = checksum
-            && checksum.matches(old).map_err(cannot("read", &file.name))?
-        {
-            return file.compare(host, None);
-        }
-    } else if keeps_mode {
+    if origin.is_remote() && host.open(&file.path)?.is_none() {
+        // The file is new, so the download can wait until the change is applied.
+        return CheckOutcome::needs_change(
+            file.predicted_result(json!({"newfile": file.name})),
+            move |host| {
+                let content = Content::from_source(host, &file.args, &origin, &file.name)?;
+                file.compare(host, Some(content))?.apply(host)
+            },
+        );
+    }
+
+    if keeps_mode && !origin.is_remote() {
         // `mode: keep` copies the mode of the source.
         let source = origin
             .fetch(host)?
@@ -84,6 +80,15 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
             .metadata()
             .map_err(cannot("read the mode of", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
+    }
+
+    // A file that already has the expected checksum does not need its source.
+    if let Some(checksum) = checksum
+        && host.link(&file.path).is_none()
+        && let Some(old) = host.open(&file.path)?
+        && checksum.matches(old).map_err(cannot("read", &file.name))?
+    {
+        return file.compare(host, None);
     }
 
     let content = Content::from_source(host, args, &origin, &file.name)?;

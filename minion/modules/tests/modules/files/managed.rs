@@ -267,3 +267,24 @@ fn a_program_does_not_become_setuid_root_by_a_new_owner_or_a_backup() {
         assert_eq!(host.sh("stat -c %u:%a f"), "0:755");
     }
 }
+
+#[test]
+fn a_local_source_must_have_its_source_hash() {
+    let host = Sandbox::new("echo a >srv/a");
+    let wrong = json!({"name": "/f", "source_hash": "0".repeat(64)});
+    for source in ["/srv/a", "file:///srv/a"] {
+        let file = with(&wrong, json!({"source": source}));
+        host.assert_fails_unchanged(MANAGED, file, "does not match actual checksum");
+    }
+
+    // Once the file has the right hash, a damaged source no longer matters.
+    let hash = host.sh("sha256sum srv/a | cut -c-64");
+    let right = json!({"name": "/f", "source": "/srv/a", "source_hash": hash});
+    host.assert_converges(MANAGED, right.clone());
+    host.sh("echo b >srv/a");
+    host.assert_in_sync(MANAGED, right);
+
+    let unverified = with(&wrong, json!({"source": "/srv/a", "skip_verify": true}));
+    host.assert_converges(MANAGED, unverified);
+    host.assert_converges(MANAGED, with(&wrong, json!({"name": "/g", "source": "salt://a"})));
+}
