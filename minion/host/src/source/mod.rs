@@ -77,10 +77,15 @@ impl ContentSource {
         matches!(self.source(), Source::Tree { .. })
     }
 
+    /// Returns the path of the source, or `None` if it is not a file on the host.
+    pub fn local_path(&self) -> Option<&str> {
+        if let Source::Local(path) = self.source() { Some(path) } else { None }
+    }
+
     /// Returns an error message if the source is a local file that does not exist. An earlier state
     /// could still create it.
     pub fn missing_local_file(&self, host: &Host) -> Option<String> {
-        let Source::Local(path) = self.source() else { return None };
+        let path = self.local_path()?;
         // A path with an unsafe link does not count as missing. Fetching the source reports the
         // link.
         (!host.is_file(path) && host.check_parents(path).is_ok())

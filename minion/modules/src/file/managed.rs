@@ -56,8 +56,21 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::missing_prerequisite(problem);
     }
 
-    // The checksum of a template says nothing about the rendered file.
+    // Rendering a template into its own file would destroy it. If `path` is a link, only the link
+    // is replaced.
     let is_template = args.non_empty("template").is_some();
+    if is_template
+        && host.link(&file.path).is_none()
+        && origin.local_path().is_some_and(|path| host.resolve(path) == host.resolve(&file.path))
+    {
+        return Err(FunctionError::Failed(format!(
+            "Source file cannot be the same as destination: rendering {} would overwrite the \
+             template; keep the template in another file",
+            file.name
+        )));
+    }
+
+    // The checksum of a template says nothing about the rendered file.
     let checksum =
         if origin.is_from_tree() { None } else { origin.checksum(host)?.filter(|_| !is_template) };
 

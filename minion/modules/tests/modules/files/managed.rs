@@ -288,3 +288,13 @@ fn a_local_source_must_have_its_source_hash() {
     host.assert_converges(MANAGED, unverified);
     host.assert_converges(MANAGED, with(&wrong, json!({"name": "/g", "source": "salt://a"})));
 }
+
+#[test]
+fn a_template_is_not_rendered_into_its_own_file() {
+    let host = Sandbox::new("echo name >f; ln -s f link");
+    for (name, source) in [("/f", "/f"), ("/f", "file:///f"), ("/link", "/f"), ("/f", "/link")] {
+        let file = json!({"name": name, "source": source, "template": "jinja"});
+        host.assert_fails_unchanged(MANAGED, file, "would overwrite the template");
+    }
+    host.assert_in_sync(MANAGED, json!({"name": "/f", "source": "/f"}));
+}
