@@ -16,6 +16,10 @@ use std::path::PathBuf;
 
 const MAIN_FILE: &str = "/etc/apt/sources.list";
 
+/// The arguments that replace the type, URI and suite in `name` with lists. Only a deb822 stanza
+/// can hold such lists.
+const STANZA_LISTS: [&str; 3] = ["types", "uris", "suites"];
+
 /// Computes the changes that configure the apt repository in `args`, as enabled or disabled. The
 /// result is empty if nothing must change.
 ///
@@ -26,6 +30,10 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     }
 
     let mut desired = SourceEntry { enabled, ..entry_from_args(args)? };
+    args.reject_keyword("Trusted", "use trusted")?;
+    if args.text("uri")?.is_some_and(|uri| uri != desired.uri) {
+        args.reject_keyword("uri", "specify the URI in name")?;
+    }
 
     // A suite needs components, unless it ends in `/`, in which case it must have none. Check this
     // early, because one invalid entry makes apt reject all its sources.
@@ -50,6 +58,12 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     let target_file = SourceFile { text: host.read_config(&path)?, path: path.into() };
     let other_files: Vec<SourceFile> =
         read_source_files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
+
+    if STANZA_LISTS.iter().any(|list| args.non_empty(list).is_some()) {
+        let files = manage_stanza(args, &desired, &target_file, &other_files)?;
+        let key = signing_key.filter(|key| !files.is_empty() || key.is_missing(host));
+        return Ok(RepoChange { key, files, program: None });
+    }
 
     // Find the existing entries for the same repository.
     let all_entries = [&target_file]
@@ -112,6 +126,75 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         files.push((target_file.path, text));
     }
     Ok(RepoChange { key: signing_key, files, program: None })
+}
+
+/// Returns the path and new text of each file that must change for a state with [`STANZA_LISTS`].
+/// `named` is the entry that the other arguments describe.
+///
+/// The first stanza for the same repository is replaced entirely, so that a suite disappears when
+/// the state no longer lists it. Fails if the repository is in a file with the one-line format, or
+/// would be added to one.
+fn manage_stanza(
+    args: &Args,
+    named: &SourceEntry,
+    target_file: &SourceFile,
+    other_files: &[SourceFile],
+) -> Result<Vec<(PathBuf, String)>, ArgumentError> {
+    let stanza = stanza_from_args(args, named)?;
+    let listed = stanza.expanded();
+    let is_listed = |entry: &SourceEntry| listed.iter().any(|other| entry.overlaps(other));
+    let is_same_repository = |entry: &SourceEntry| entry.overlaps(named) || is_listed(entry);
+
+    let clean_file = args.flag("clean_file", false)?;
+    let all_files = || [target_file].into_iter().chain(other_files);
+    let file = all_files()
+        .find(|file| clean_file || file.entries().any(|entry| is_same_repository(&entry)))
+        .unwrap_or(target_file);
+    if !file.is_deb822() {
+        return Err(ArgumentError(format!(
+            "types, uris and suites need a .sources file, but this repository belongs in {}; move \
+             it to a .sources file, or use one state for each entry",
+            file.path.display()
+        )));
+    }
+
+    let text = if clean_file {
+        file.with_only_stanza(&stanza)
+    } else {
+        file.with_stanza(&stanza, is_same_repository)
+    };
+    let mut files = Vec::from_iter((text != file.text).then(|| (file.path.clone(), text)));
+
+    if clean_file || args.flag("consolidate", false)? {
+        let others = all_files().filter(|other| other.path != file.path);
+        files.extend(edit_files(others, |entry| (!is_listed(&entry)).then_some(entry)));
+    }
+    Ok(files)
+}
+
+/// Returns `named` with the lists from [`STANZA_LISTS`] in place of its type, URI and suite. The
+/// items of a list are separated by spaces.
+///
+/// Fails if an item would make apt reject the stanza.
+fn stanza_from_args(args: &Args, named: &SourceEntry) -> Result<SourceEntry, ArgumentError> {
+    let list = |name: &str, default: &str, is_valid: &dyn Fn(&str) -> bool| {
+        let text = args.items(name)?.join(" ");
+        let words = Vec::from_iter(text.split_whitespace());
+        if let Some(word) = words.iter().find(|word| !is_valid(word)) {
+            return Err(ArgumentError(format!(
+                "invalid item {:?} in {name}; apt would reject the repository",
+                without_password(word)
+            )));
+        }
+        Ok(if words.is_empty() { default.to_owned() } else { words.join(" ") })
+    };
+
+    Ok(SourceEntry {
+        kind: list("types", &named.kind, &|kind| matches!(kind, "deb" | "deb-src"))?,
+        uri: list("uris", &named.uri, &|uri| uri.contains(':'))?,
+        dist: list("suites", &named.dist, &|suite| suite.ends_with('/') == named.comps.is_empty())?,
+        ..named.clone()
+    })
 }
 
 /// Returns the `add-apt-repository` command that adds or removes `ppa`, unless the PPA is already
@@ -208,11 +291,11 @@ fn read_source_files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
 
 /// Applies `edit` to every entry in `files`, and returns the path and new text of each file that
 /// changes. `edit` returns `None` to remove an entry.
-fn edit_files(
-    files: &[SourceFile],
+fn edit_files<'a>(
+    files: impl IntoIterator<Item = &'a SourceFile>,
     mut edit: impl FnMut(SourceEntry) -> Option<SourceEntry>,
 ) -> Vec<(PathBuf, String)> {
-    let texts = files.iter().map(|file| (file, file.edited(&mut edit)));
+    let texts = files.into_iter().map(|file| (file, file.edited(&mut edit)));
     texts
         .filter(|(file, text)| *text != file.text)
         .map(|(file, text)| (file.path.clone(), text))

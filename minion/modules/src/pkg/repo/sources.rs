@@ -92,6 +92,19 @@ impl SourceEntry {
         words.join(" ")
     }
 
+    /// Returns the single entries of a stanza whose type, URI and suite are lists with spaces
+    /// between their items.
+    pub(super) fn expanded(&self) -> Vec<Self> {
+        Self::parse_stanza(&self.stanza())
+    }
+
+    /// Returns whether `entries` are exactly those that this stanza requests, in any order.
+    fn is_satisfied_by(&self, entries: &[Self]) -> bool {
+        let desired = self.expanded();
+        desired.iter().all(|desired| entries.iter().any(|entry| entry.satisfies(desired)))
+            && entries.iter().all(|entry| desired.iter().any(|desired| entry.satisfies(desired)))
+    }
+
     /// Formats the entry as a deb822 stanza.
     fn stanza(&self) -> String {
         let mut lines = Vec::from_iter(
@@ -204,6 +217,47 @@ impl SourceFile {
             }
         }
         text
+    }
+
+    /// Returns the file's text with `stanza` in place of the first stanza that has an entry for
+    /// which `is_replaced` holds, or else at the end. The options that `stanza` does not mention
+    /// are kept.
+    pub(super) fn with_stanza(
+        &self,
+        stanza: &SourceEntry,
+        is_replaced: impl Fn(&SourceEntry) -> bool,
+    ) -> String {
+        let mut text = String::new();
+        let mut is_written = false;
+        for (block, entries) in self.blocks() {
+            let Some(old) = entries.iter().find(|entry| !is_written && is_replaced(entry)) else {
+                self.end_block(&mut text);
+                text.push_str(block);
+                continue;
+            };
+
+            let options = old.options.clone().into_iter().chain(stanza.options.clone()).collect();
+            let merged = SourceEntry { options, ..stanza.clone() };
+            if merged.is_satisfied_by(&entries) {
+                return self.text.clone();
+            }
+            self.append(&mut text, &merged);
+            is_written = true;
+        }
+
+        if !is_written {
+            self.append(&mut text, stanza);
+        }
+        text
+    }
+
+    /// Returns the text that the file has if it holds the entries of `stanza` and no others.
+    pub(super) fn with_only_stanza(&self, stanza: &SourceEntry) -> String {
+        if stanza.is_satisfied_by(&Vec::from_iter(self.entries())) {
+            self.text.clone()
+        } else {
+            stanza.stanza()
+        }
     }
 
     /// Appends `entry` to `text` in this file's format.

@@ -184,3 +184,37 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
         "repository without a location",
     );
 }
+
+#[test]
+fn a_stanza_gets_exactly_the_listed_types_uris_and_suites() {
+    let host = debian("");
+    let text = || host.sh("cat etc/apt/sources.list.d/a.sources");
+    let stanza = repo("deb http://a s main", json!({"file": "/etc/apt/sources.list.d/a.sources"}));
+
+    let lists = json!({"suites": ["s", "s-security"], "types": ["deb", "deb-src"]});
+    host.assert_converges("pkgrepo.managed", with(&stanza, lists));
+    assert_eq!(
+        text(),
+        "Types: deb deb-src\nURIs: http://a\nSuites: s s-security\nComponents: main"
+    );
+
+    let lists = json!({"uris": ["http://a", "http://b"]});
+    host.assert_converges("pkgrepo.managed", with(&stanza, lists));
+    assert_eq!(text(), "Types: deb\nURIs: http://a http://b\nSuites: s\nComponents: main");
+
+    let lists = json!({"suites": ["t"], "clean_file": true});
+    host.assert_converges("pkgrepo.managed", with(&stanza, lists));
+    assert_eq!(text(), "Types: deb\nURIs: http://a\nSuites: t\nComponents: main");
+
+    for (arguments, expected_error) in [
+        (json!({"suites": ["u"], "file": null}), "types, uris and suites need a .sources file"),
+        (
+            json!({"types": ["rpm"]}),
+            "invalid item \"rpm\" in types; apt would reject the repository",
+        ),
+        (json!({"uri": "http://b"}), "specify the URI in name"),
+        (json!({"Trusted": true}), "use trusted"),
+    ] {
+        host.assert_fails_unchanged("pkgrepo.managed", with(&stanza, arguments), expected_error);
+    }
+}
