@@ -10,7 +10,8 @@ use crate::{
 };
 use serde_json::json;
 
-const FILE: &str = "/etc/aliases";
+/// The file to edit, unless the setting `aliases.file` names another.
+const DEFAULT_FILE: &str = "/etc/aliases";
 
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
@@ -74,7 +75,8 @@ fn parse(text: &str) -> Vec<Entry> {
 /// Checks that the alias `name` forwards to `target`, or is absent if `target` is `None`.
 fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult {
     let name = args.word("name", "._-+@")?;
-    let mut entries = parse(&host.read_config(FILE)?);
+    let file = host.tree().path_option("aliases.file", DEFAULT_FILE)?;
+    let mut entries = parse(&host.read_config(&file)?);
 
     // Edit the parsed entries, or return early if they are already correct.
     let existing = entries.iter_mut().find(|entry| entry.name == name);
@@ -117,7 +119,7 @@ fn check_alias(host: &Host, args: &Args, target: Option<String>) -> CheckResult 
             host.write(outdated_marker_path(), "", 0o600)?;
         }
 
-        host.write(FILE, join_lines(entries.into_iter().map(format_entry)), 0o644)?;
+        host.write(file, join_lines(entries.into_iter().map(format_entry)), 0o644)?;
         if has_database {
             rebuild(host)?;
         }
@@ -156,7 +158,7 @@ fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
 }
 
 /// Returns the path of the marker file that exists while the mail server's database may be older
-/// than [`FILE`].
+/// than the aliases file.
 fn outdated_marker_path() -> String {
     format!("{CACHE_DIR}/aliases-outdated")
 }

@@ -8,7 +8,8 @@ use crate::{
 use serde_json::json;
 use std::net::IpAddr;
 
-const FILE: &str = "/etc/hosts";
+/// The file to edit, unless the setting `hosts.file` names another.
+const DEFAULT_FILE: &str = "/etc/hosts";
 
 pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
@@ -79,7 +80,8 @@ fn check_host(host: &Host, args: &Args, present: bool) -> CheckResult {
     let name = args.word("name", "._-")?;
     let addresses = args.texts("ip")?;
     let comment = args.non_empty_line("comment")?;
-    let mut entries = parse(&host.read_config(FILE)?);
+    let file = host.tree().path_option("hosts.file", DEFAULT_FILE)?;
+    let mut entries = parse(&host.read_config(&file)?);
     let clean = args.flag("clean", false)?;
 
     // Make sure that every requested address has an entry.
@@ -125,7 +127,7 @@ fn check_host(host: &Host, args: &Args, present: bool) -> CheckResult {
             changes.clone(),
         ),
         move |host| {
-            host.write(FILE, join_lines(entries.into_iter().filter_map(Entry::into_line)), 0o644)?;
+            host.write(file, join_lines(entries.into_iter().filter_map(Entry::into_line)), 0o644)?;
             Ok(StateResult::new(format!("{verb} host {subject}"), changes))
         },
     )
@@ -135,7 +137,8 @@ fn check_host(host: &Host, args: &Args, present: bool) -> CheckResult {
 /// `host.absent`, this leaves the lines of other addresses unchanged.
 fn only(host: &Host, args: &Args) -> CheckResult {
     let address = args.required_text("name")?;
-    let text = host.read_config(FILE)?;
+    let file = host.tree().path_option("hosts.file", DEFAULT_FILE)?;
+    let text = host.read_config(&file)?;
     check_address("name", &address)?;
     let given = args.texts("hostnames")?.join(" ");
     let names = given
@@ -158,7 +161,7 @@ fn only(host: &Host, args: &Args) -> CheckResult {
         }));
     let changes = json!({&address: {"old": old, "new": new}});
     CheckOutcome::known_change(&address, "changed", changes, |host| {
-        host.write(FILE, edited + &join_lines(new_line), 0o644)
+        host.write(file, edited + &join_lines(new_line), 0o644)
     })
 }
 

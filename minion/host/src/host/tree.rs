@@ -125,6 +125,19 @@ impl dyn Tree {
             .filter(crate::python::is_true))
     }
 
+    /// Returns the path in a setting such as `hosts.file`, or `default` if the setting is missing.
+    ///
+    /// Fails if the lookup fails or the setting is not an absolute path.
+    pub fn path_option(&self, name: &str, default: &str) -> Result<String, FunctionError> {
+        let Some(value) = self.option(name)? else { return Ok(default.into()) };
+        value.as_str().filter(|path| path.starts_with('/')).map(str::to_owned).ok_or_else(|| {
+            FunctionError::Failed(format!(
+                "invalid setting {name}: {value} is not an absolute path; correct it in the \
+                 configuration, the grains or the pillar"
+            ))
+        })
+    }
+
     /// Runs a function through [`Tree::call`] and returns its value.
     ///
     /// Fails if the tree does not provide the function, or if the function fails.

@@ -26,7 +26,8 @@ pub struct Sandbox {
 /// A fake state tree that serves the files of a local directory.
 ///
 /// Real templates and serializers belong to the state engine, so they are stubbed here. A
-/// "template" is a list of variable names, and rendering it gives their values as a JSON array.
+/// "template" is a list of variable names, and rendering it gives their values as a JSON array. A
+/// setting of `config.option` is a file in the subdirectory `options`.
 pub struct DirectoryTree(pub PathBuf);
 
 impl Tree for DirectoryTree {
@@ -57,6 +58,10 @@ impl Tree for DirectoryTree {
         let value = match call.function.as_str() {
             "pillar.get" => {
                 json!({"key": "secret", "port": 80})[call.arguments[0].as_str()?].take()
+            }
+            "config.option" => {
+                let file = self.0.join("options").join(call.arguments[0].as_str()?);
+                std::fs::read_to_string(file).ok()?.trim().into()
             }
             "slsutil.serialize" => call.arguments[1].to_string().into(),
             "slsutil.deserialize" => call.arguments[1].as_str()?.parse().ok()?,

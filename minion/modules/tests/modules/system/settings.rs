@@ -195,3 +195,22 @@ fn a_killed_newaliases_fails_one_state_and_is_called_until_it_succeeds() {
     host.sh("echo true > usr/bin/newaliases");
     host.assert_converges("alias.present", alias);
 }
+
+#[test]
+fn settings_name_the_hosts_file_and_the_aliases_file() {
+    let host = host(
+        "Debian",
+        "mkdir srv/options; cd srv/options; echo /hosts >hosts.file; echo /aliases >aliases.file",
+    );
+    host.assert_converges("host.present", json!({"name": "a", "ip": "10.0.0.1"}));
+    host.assert_converges("host.only", json!({"name": "10.0.0.2", "hostnames": ["b"]}));
+    host.assert_converges("alias.present", json!({"name": "a", "target": "b"}));
+    assert_eq!(host.sh("ls etc; cat hosts aliases"), "10.0.0.1\t\ta\n10.0.0.2\t\tb\na: b");
+
+    host.sh("echo aliases >srv/options/aliases.file");
+    host.assert_fails_unchanged(
+        "alias.absent",
+        json!({"name": "a"}),
+        "invalid setting aliases.file: \"aliases\" is not an absolute path",
+    );
+}
