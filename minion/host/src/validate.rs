@@ -6,6 +6,12 @@
 
 use crate::{Args, ArgumentError};
 
+/// Parses a umask in octal, such as `027` or `0o27`. Returns `None` if `text` is not one.
+pub fn parse_umask(text: &str) -> Option<u32> {
+    let digits = text.strip_prefix("0o").unwrap_or(text);
+    u32::from_str_radix(digits, 8).ok().filter(|bits| *bits <= 0o777)
+}
+
 /// Validates and returns `text` as a single command-line word. `what` names the value in the error.
 ///
 /// Fails if `text` is empty, starts with a hyphen, or has a character that is neither alphanumeric

@@ -51,7 +51,7 @@ pub struct Host {
     /// The values that the Salt states of one state run share, at most one per type.
     run_data: TypeMap,
     /// The `runas` and `umask` arguments of the Salt state that is running, in that order.
-    login: RefCell<(Option<String>, Option<String>)>,
+    login: RefCell<(Option<String>, Option<u32>)>,
     /// The token that is cancelled when the run is stopped.
     stopped: CancellationToken,
     /// The runtime that drives programs and timers, created on first use.
@@ -142,18 +142,14 @@ impl Host {
     /// sets its own.
     pub fn with_login(&self, program: Program) -> Program {
         let (runas, umask) = self.login.borrow().clone();
+        let umask = umask.map(|bits| format!("{bits:03o}"));
         Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
     }
 
     /// Returns the umask for new files and directories: the current state's `umask`, or 022 by
     /// default.
     pub fn umask(&self) -> u32 {
-        self.login
-            .borrow()
-            .1
-            .as_ref()
-            .and_then(|mask| u32::from_str_radix(mask, 8).ok())
-            .unwrap_or(0o022)
+        self.login.borrow().1.unwrap_or(0o022)
     }
 
     /// Runs the future `work` to completion on this handle's own runtime. The caller's runtime
@@ -182,7 +178,7 @@ impl HostMut {
     /// Sets the user and umask for the programs that this handle runs, until the next call. They
     /// come from the arguments `runas` and `umask`, which every Salt state accepts. A program's own
     /// settings take precedence.
-    pub fn set_login(&self, runas: Option<String>, umask: Option<String>) {
+    pub fn set_login(&self, runas: Option<String>, umask: Option<u32>) {
         self.login.replace((runas, umask));
     }
 

@@ -12,6 +12,7 @@
 
 use super::Program;
 use super::paths::CheckedPaths;
+use crate::validate::parse_umask;
 use crate::{ArgumentError, FunctionError};
 use saltern_wire::config::list_items;
 use std::os::fd::AsRawFd;
@@ -101,8 +102,7 @@ impl Login {
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
         let dir = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
         let mask = program.umask.as_deref().unwrap_or("022");
-        let umask = u32::from_str_radix(mask, 8).ok().filter(|bits| *bits <= 0o777);
-        let umask = umask.ok_or_else(|| {
+        let umask = parse_umask(mask).ok_or_else(|| {
             ArgumentError(format!("invalid umask {mask:?}; use an octal number such as 027"))
         })?;
 

@@ -9,6 +9,7 @@ use super::lock::RunLock;
 use super::plan::Observer;
 use super::validate::arguments_for;
 use jiff::Zoned;
+use saltern_modules::validate::parse_umask;
 use saltern_modules::{self as modules, FunctionError, FunctionOutput, find_state};
 use saltern_sls::Host;
 use saltern_sls::compile::{Low, State};
@@ -195,6 +196,12 @@ impl Engine {
                 .filter(|value| !value.is_null() && !function.has_parameter(key))?;
             Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         });
+        let umask = match umask.map(|text| parse_umask(&text).ok_or(text)).transpose() {
+            Ok(umask) => umask,
+            // Salt's comment ends with a line break.
+            Err(text) => return Ok(StateResult::failure(format!("Invalid umask: {text}\n"))),
+        };
+
         let mut arguments = arguments_for(function, arguments);
         arguments.extend(related_state_arguments(
             &state,
