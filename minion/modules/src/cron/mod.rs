@@ -209,6 +209,9 @@ fn set_job(host: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome,
         Some(text) => table::normalize_comment(&text),
         None => old.as_ref().and_then(|old| old.comment.clone()),
     };
+
+    // Keep the placeholder of old versions of Salt, unless there is an identifier to replace it.
+    let identifier = identifier.or_else(|| old.as_ref().and_then(|old| old.identifier.clone()));
     let job =
         CronJob { times, command, identifier, comment, disabled: args.flag("commented", false)? };
 
@@ -273,12 +276,8 @@ fn remove_job(_: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome,
     }
 
     let should_remove = |job: &mut CronJob| {
-        let is_same_job = if job.identifier.is_some() {
-            job.identifier == identifier
-        } else {
-            job.command == command
-        };
-        is_same_job && times.iter().all(|(index, time)| job.times.get(*index) == Some(time))
+        job.matches(&command, identifier.as_deref())
+            && times.iter().all(|(index, time)| job.times.get(*index) == Some(time))
     };
 
     Ok(if table.jobs.extract_if(.., should_remove).count() == 0 {

@@ -15,6 +15,8 @@ use std::fmt;
 const MANAGED_MARKER: &str = "# Lines below here are managed by Salt, do not edit";
 /// The prefix of a job's identifier in the comment above the job.
 const IDENTIFIER: &str = "SALT_CRON_IDENTIFIER:";
+/// The identifier that old versions of Salt wrote for a job that has none.
+const NO_IDENTIFIER: &str = "NO ID SET";
 /// The prefix of a job that is commented out.
 const DISABLED: &str = "#DISABLED#";
 
@@ -75,13 +77,9 @@ impl Crontab {
     /// Returns the index of the job with `identifier`, or else of a job that has no identifier and
     /// runs `command`.
     pub(super) fn position(&self, command: &str, identifier: Option<&str>) -> Option<usize> {
-        let identified = self
-            .jobs
-            .iter()
-            .position(|job| identifier.is_some() && job.identifier.as_deref() == identifier);
-        identified.or_else(|| {
-            self.jobs.iter().position(|job| job.identifier.is_none() && job.command == command)
-        })
+        let matches = |job: &CronJob| job.matches(command, identifier);
+        let identified = self.jobs.iter().position(|job| job.has_identifier() && matches(job));
+        identified.or_else(|| self.jobs.iter().position(matches))
     }
 
     /// Returns the crontab as the text to install.
@@ -106,6 +104,19 @@ impl CronJob {
     /// Returns whether the job's schedule is a keyword such as `@daily`.
     pub(super) fn is_special(&self) -> bool {
         self.times.len() == 1
+    }
+
+    /// Returns whether this job has `identifier`, or has no identifier and runs `command`.
+    pub(super) fn matches(&self, command: &str, identifier: Option<&str>) -> bool {
+        if self.has_identifier() {
+            self.identifier.as_deref() == identifier
+        } else {
+            self.command == command
+        }
+    }
+
+    fn has_identifier(&self) -> bool {
+        self.identifier.as_deref().is_some_and(|identifier| identifier != NO_IDENTIFIER)
     }
 
     /// Parses a job from its crontab line and the comment lines above it. Returns `None` if the
@@ -165,4 +176,19 @@ impl fmt::Display for CronJob {
 pub(super) fn normalize_comment(text: &str) -> Option<String> {
     let text = join_lines(text.lines().map(|line| line.trim_start_matches(['#', ' ']).trim_end()));
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_with_the_placeholder_of_old_salt_is_found_by_its_command() {
+        let job = "# SALT_CRON_IDENTIFIER:NO ID SET\n5 3 * * * backup";
+        let table = Crontab::parse(&format!("{MANAGED_MARKER}\n{job}\n"));
+        for identifier in [None, Some("nightly"), Some(NO_IDENTIFIER)] {
+            assert_eq!(table.position("backup", identifier), Some(0));
+            assert_eq!(table.position("other", identifier), None);
+        }
+    }
 }
