@@ -9,7 +9,9 @@ use super::program::{Git, non_option_arg, parse_refs};
 use crate::args::check_options;
 use crate::file::absolute_path_arg;
 use crate::host::without_password;
-use crate::{Access, Args, Function, FunctionError, FunctionResult, Host, HostMut, Program};
+use crate::{
+    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, Program,
+};
 use saltern_wire::Value;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -21,9 +23,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("git.branch", |host, args| {
         run(host, args, &["branch"], "dDfmM delete force", &["name"]).map(return_true)
     }),
-    Function::writes("git.checkout", |host, args| {
-        run(host, args, &["checkout"], "bBft force track detach", &["rev"])
-    }),
+    Function::writes("git.checkout", checkout),
     Function::writes("git.clone", clone),
     Function::writes("git.commit", |host, args| {
         let message = format!("--message={}", args.required_text("message")?);
@@ -202,6 +202,17 @@ fn run(
     })?
     .checked()
     .map(return_output)
+}
+
+/// Implements `git.checkout`. Without a revision or a new branch, git would do nothing and succeed.
+fn checkout(host: &HostMut, args: &Args) -> FunctionResult {
+    let creates_branch = args.shell_words("opts")?.iter().any(|word| word == "-b" || word == "-B");
+    if !creates_branch && args.non_empty("rev").is_none() {
+        return Err(
+            ArgumentError("argument rev is required unless opts has -b or -B".into()).into()
+        );
+    }
+    run(host, args, &["checkout"], "bBft force track detach", &["rev"])
 }
 
 /// Implements `git.clone`, which clones `url` into `cwd`, or into its subdirectory `name`.

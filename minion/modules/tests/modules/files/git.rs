@@ -205,3 +205,11 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
         "the parameter force is no longer supported, as in Salt; use",
     );
 }
+
+#[test]
+fn a_checkout_needs_a_revision_or_a_new_branch() {
+    let (host, _) = upstream();
+    host.assert_call_fails("git.checkout /up", "argument rev is required unless opts has -b or -B");
+    host.call("git.checkout /up opts='-b new'");
+    assert_eq!(host.call("git.current_branch /up"), "new");
+}
