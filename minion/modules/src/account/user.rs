@@ -119,8 +119,11 @@ pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, FunctionError
 fn useradd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let name = name(args)?;
 
-    // Without a `gid`, a group in `groups` that has the user's name becomes the primary group.
-    let same_named_group = names(args, "groups")?.contains(&name).then(|| name.clone());
+    // Without a `gid`, a requested group that has the user's name becomes the primary group. An
+    // optional group counts only if it exists.
+    let is_requested = names(args, "groups")?.contains(&name)
+        || (names(args, "optional_groups")?.contains(&name) && host.gid(&name).is_some());
+    let same_named_group = is_requested.then(|| name.clone());
     let group =
         match (primary_group(host, args)?.or(same_named_group), args.optional_flag("usergroup")?) {
             (Some(group), _) => Some(format!("--gid={group}")),

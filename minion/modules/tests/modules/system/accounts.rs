@@ -84,3 +84,17 @@ fn arguments_that_would_harm_an_account_are_rejected() {
     );
     host.assert_call_fails("user.primary_group eve", "not found in the passwd database");
 }
+
+#[test]
+fn an_optional_group_with_the_name_of_a_new_user_is_the_primary_group() {
+    // The fake `useradd` fails with its arguments as the message.
+    let host = host_with_accounts();
+    host.sh(
+        r#"printf '#!/bin/sh\necho "args: $*" >&2; exit 1' >usr/bin/useradd; chmod +x usr/bin/*"#,
+    );
+
+    for (name, expected) in [("band", "args: --gid=band "), ("new", "args: --create-home ")] {
+        let user = json!({"name": name, "optional_groups": [name]});
+        host.assert_fails("user.present", user, expected);
+    }
+}
