@@ -14,6 +14,9 @@ use crate::{Args, ArgumentError, FunctionError, python};
 use saltern_wire::{Map, Value};
 use std::cell::{Cell, OnceCell};
 
+/// The number of bytes from which Salt decides whether a template is a binary file.
+const TEMPLATE_SAMPLE_BYTES: usize = 2048;
+
 /// The source from which a state takes a file's content, with the arguments for verifying and
 /// rendering it.
 pub struct ContentSource {
@@ -184,14 +187,21 @@ impl ContentSource {
     }
 
     /// Fetches the source and renders it as a template with `variables`. The state's `defaults` and
-    /// `context` override these variables.
+    /// `context` override these variables. As in Salt, a binary file that is not UTF-8 is returned
+    /// unchanged, so that a directory of templates can also hold images.
     ///
-    /// Fails if the source cannot be fetched or verified, is not UTF-8, or does not render.
-    pub fn render(&self, host: &Host, variables: Map) -> Result<String, FunctionError> {
-        let text = String::from_utf8(self.fetch(host)?.bytes()?)
-            .map_err(cannot("render", without_password(&self.url)))?;
+    /// Fails if the source cannot be fetched or verified, is text in another encoding than UTF-8,
+    /// or does not render.
+    pub fn render(&self, host: &Host, variables: Map) -> Result<Vec<u8>, FunctionError> {
+        let text = match String::from_utf8(self.fetch(host)?.bytes()?) {
+            Ok(text) => text,
+            Err(error) if is_binary(error.as_bytes(), TEMPLATE_SAMPLE_BYTES) => {
+                return Ok(error.into_bytes());
+            }
+            Err(error) => return Err(cannot("render", without_password(&self.url))(error)),
+        };
         let path = if let Source::Tree { path, .. } = self.source() { Some(path) } else { None };
-        render(host, &self.args, &text, path, variables)
+        render(host, &self.args, &text, path, variables).map(String::into_bytes)
     }
 
     fn source(&self) -> Source<'_> {
@@ -312,4 +322,21 @@ pub fn render(
     variables.extend(args.mapping("defaults")?);
     variables.extend(args.mapping("context")?);
     host.tree().render(&Template { text, path, saltenv: args.saltenv(), context: &variables })
+}
+
+/// Returns whether Salt takes `content` for binary, judging by its first `sample_bytes` bytes. That
+/// is the case if they contain a NUL, or if more than 30% of them are not text. Bytes outside ASCII
+/// count as text only if the sample is UTF-8.
+pub fn is_binary(content: &[u8], sample_bytes: usize) -> bool {
+    let sample = &content[..content.len().min(sample_bytes)];
+
+    // The sample may end in the middle of a character, which gives an error without a length.
+    let is_utf8 = str::from_utf8(sample).err().is_none_or(|error| error.error_len().is_none());
+    let is_text = |byte: u8| match byte {
+        b' '..=b'~' | b'\n' | b'\r' | b'\t' | b'\x08' | b'\x0c' => true,
+        _ => is_utf8 && !byte.is_ascii(),
+    };
+
+    let other_count = sample.iter().filter(|byte| !is_text(**byte)).count();
+    sample.contains(&0) || other_count * 10 > sample.len() * 3
 }

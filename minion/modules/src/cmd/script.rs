@@ -19,7 +19,7 @@ pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, Functio
         &args.clone().with("skip_verify", args.non_empty("source_hash").is_none()),
     )?;
     match args.non_empty("template") {
-        Some(_) => Ok(origin.render(host, args.keywords().clone())?.into()),
+        Some(_) => origin.render(host, args.keywords().clone()),
         None => origin.fetch(host)?.bytes(),
     }
 }
@@ -72,6 +72,12 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
 
 /// Completes the command `shell`, which must end in `-c`, so that it runs `script`. The script
 /// receives `arguments` unchanged.
+///
+/// The words are quoted instead of passed as `"$@"`, which shells such as fish and csh lack.
 pub(super) fn command(shell: Program, script: &TemporaryFile, arguments: Vec<String>) -> Program {
-    shell.arg(r#""$0" "$@""#).arg(script.path().to_string_lossy()).args(arguments)
+    let words = [vec![script.path().to_string_lossy().into_owned()], arguments].concat();
+
+    // A NUL byte is left for the start of the process to report.
+    let line = shlex::Quoter::new().allow_nul(true).join(words.iter().map(String::as_str));
+    shell.arg(line.expect("only a NUL byte cannot be quoted").as_str())
 }

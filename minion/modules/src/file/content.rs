@@ -42,7 +42,7 @@ impl Content {
         let given = ["user", "group", "attrs"].map(|key| (key, json!(args.get(key))));
         variables.extend(own.into_iter().chain(given).map(|(key, value)| (key.to_owned(), value)));
         variables.extend(accumulated::template_variable(host, name));
-        Ok(Self::Bytes(origin.render(host, variables)?.into()))
+        Ok(Self::Bytes(origin.render(host, variables)?))
     }
 
     /// Returns the content given by `contents`, `contents_pillar` or `contents_grains`, or `None`

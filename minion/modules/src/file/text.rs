@@ -2,7 +2,7 @@
 //! file is then replaced atomically.
 
 use super::{Ownership, diff, ensure_parent, paths};
-use crate::host::{Permissions, cannot};
+use crate::host::{Permissions, cannot, without_password};
 use crate::python::Encoding;
 use crate::source::ContentSource;
 use crate::{
@@ -227,7 +227,9 @@ pub(crate) fn render_sources(host: &Host, args: &Args) -> Result<Vec<String>, Fu
             .clone()
             .with("source_hash", json!(hashes.get(index)))
             .with("skip_verify", index >= hashes.len());
-        ContentSource::new(url, args)?.render(host, Map::new())
+        let source = ContentSource::new(url, args)?;
+        String::from_utf8(source.render(host, Map::new())?)
+            .map_err(cannot("render", without_password(&source.url)))
     };
     args.texts(argument)?.into_iter().enumerate().map(render).collect()
 }

@@ -125,3 +125,15 @@ fn destructive_or_invalid_path_states_fail_without_changes() {
         host.assert_fails_unchanged(state, arguments, expected_error);
     }
 }
+
+#[test]
+fn a_binary_file_among_templates_is_copied() {
+    let host = Sandbox::new(r"mkdir srv/d; echo name >srv/d/text; printf '\211PNG\0' >srv/d/image");
+    let templates = json!({"name": "/d", "source": "salt://d", "template": "jinja"});
+    host.assert_converges("file.recurse", templates.clone());
+    assert_eq!(host.sh("cmp d/image srv/d/image; cat d/text"), r#"["/d/text"]"#);
+
+    // Text in Latin-1 is not binary, so it must not be copied without being rendered.
+    host.sh(r"printf 'caf\351 name' >srv/d/text");
+    host.assert_fails_unchanged("file.recurse", templates, "invalid utf-8");
+}
