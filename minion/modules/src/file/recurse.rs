@@ -11,7 +11,7 @@ use crate::{
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The directory, file or symlink that should exist at one path.
@@ -238,6 +238,14 @@ fn add_entries(
     let keeps_links = args.flag("keep_symlinks", false)?;
     let keeps_empty = args.flag("include_empty", false)?;
     entries.sort();
+
+    // The listing follows links. With `keep_symlinks`, what it found behind a link is never copied,
+    // even if the link itself is skipped.
+    let links = entries.iter().filter(|entry| keeps_links && entry.link.is_some());
+    let links: BTreeSet<PathBuf> = links.map(|entry| PathBuf::from(&entry.path)).collect();
+    entries.retain(|entry| {
+        !Path::new(&entry.path).ancestors().skip(1).any(|ancestor| links.contains(ancestor))
+    });
 
     for entry in entries {
         let path = dir.join(&entry.path);

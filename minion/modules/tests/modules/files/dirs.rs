@@ -137,3 +137,15 @@ fn a_binary_file_among_templates_is_copied() {
     host.sh(r"printf 'caf\351 name' >srv/d/text");
     host.assert_fails_unchanged("file.recurse", templates, "invalid utf-8");
 }
+
+#[test]
+fn files_behind_a_kept_link_are_not_merged() {
+    let host =
+        Sandbox::new("cd srv; mkdir -p a/cur b/v1; touch a/cur/f b/v1/stale; ln -s v1 b/cur");
+    let sources = ["salt://a", "salt://b"];
+    host.assert_converges(
+        "file.recurse",
+        json!({"name": "/d", "source": sources, "merge": true, "keep_symlinks": true}),
+    );
+    assert_eq!(host.sh("echo d/*/*"), "d/cur/f d/v1/stale");
+}
