@@ -5,8 +5,8 @@ use super::clean::{self, Patterns};
 use super::{absolute_path_arg, directory, managed, symlink};
 use crate::host::Source;
 use crate::{
-    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateResult,
-    TreeEntry,
+    Args, ArgumentError, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut,
+    StateResult, TreeEntry,
 };
 use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
@@ -53,6 +53,37 @@ impl DesiredEntry {
         }
     }
 
+    /// Returns the changes that this entry needs at `path`, or `None` if it needs none.
+    fn predict(
+        &self,
+        host: &Host,
+        args: &Args,
+        path: &Path,
+    ) -> Result<Option<Value>, FunctionError> {
+        if self.must_remove_existing(host, args, path)? {
+            return Ok(Some(
+                json!({"diff": "Replaced, because the source has a different file type"}),
+            ));
+        }
+        Ok(match self.check(host, args, path)? {
+            CheckOutcome::InSync(_) => None,
+            outcome @ (CheckOutcome::NeedsChange(_) | CheckOutcome::MayChange(_)) => {
+                Some(outcome.into_prediction().changes)
+            }
+        })
+    }
+
+    /// Creates or updates this entry at `path`, and returns the changes.
+    ///
+    /// The entry is checked again here instead of reusing the first check, so that only one
+    /// rendered file is in memory at a time.
+    fn apply(&self, host: &HostMut, args: &Args, path: &Path) -> Result<Value, FunctionError> {
+        if self.must_remove_existing(host, args, path)? {
+            host.remove(path)?;
+        }
+        Ok(self.check(host, args, path)?.apply(host)?.changes)
+    }
+
     /// Returns whether `path` holds a file of another type that `clean` must remove before this
     /// entry can be created.
     fn must_remove_existing(
@@ -92,22 +123,22 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         unmanaged = clean::unmanaged_paths(host, args, &dir, keep)?;
     }
 
-    // Check each entry, and remember those that need a change.
+    // Check each entry, and remember those that need a change. As in Salt, an entry that fails does
+    // not stop the others. It is remembered too, so that the apply phase reports its failure.
     let mut changes = Map::new();
+    let mut failures = BTreeSet::new();
     let mut differing = DesiredEntries::new();
     for (path, item) in items {
-        let predicted = if item.must_remove_existing(host, args, &path)? {
-            json!({"diff": "Replaced, because the source has a different file type"})
-        } else {
-            match item.check(host, args, &path)? {
-                CheckOutcome::InSync(_) => continue,
-                outcome @ (CheckOutcome::NeedsChange(_) | CheckOutcome::MayChange(_)) => {
-                    outcome.into_prediction().changes
-                }
+        match item.predict(host, args, &path) {
+            Ok(None) => continue,
+            Ok(Some(predicted)) => {
+                changes.insert(path.display().to_string(), predicted);
             }
-        };
-
-        changes.insert(path.display().to_string(), predicted);
+            Err(FunctionError::Failed(failure)) if !host.is_stopped() => {
+                failures.insert(failure);
+            }
+            Err(error) => return Err(error),
+        }
         differing.insert(path, item);
     }
 
@@ -118,52 +149,68 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         );
     }
     if changes.is_empty() {
-        return CheckOutcome::in_sync(format!("The directory {name} is in the correct state"));
+        return match join_failures(failures) {
+            None => CheckOutcome::in_sync(format!("The directory {name} is in the correct state")),
+            Some(comment) => Err(FunctionError::Failed(comment)),
+        };
     }
 
-    let args = args.clone();
-    CheckOutcome::needs_change(
-        StateResult::new(format!("The directory {name} is set to be updated"), changes),
-        move |host| {
-            // If an entry fails, still report the changes that were made before it.
-            let mut changes = Map::new();
-            Ok(match apply_entries(host, &args, &dir, &differing, &unmanaged, &mut changes) {
-                Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
-                Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
-            })
+    let predicted = match join_failures(failures) {
+        None => StateResult {
+            result: None,
+            ..StateResult::new(format!("The directory {name} is set to be updated"), changes)
         },
-    )
+        Some(comment) => StateResult::new(comment, changes).failed(),
+    };
+    let args = args.clone();
+    Ok(CheckOutcome::NeedsChange(Change::new(predicted, move |host| {
+        Ok(apply_entries(host, &args, &dir, &differing, &unmanaged))
+    })))
 }
 
-/// Creates or updates `items`, removes the `unmanaged` paths below `dir`, and records what it did
-/// in `changes`.
-///
-/// Each item is checked again here instead of reusing the first check, so that only one rendered
-/// file is in memory at a time.
+/// Creates or updates `items`, removes the `unmanaged` paths below `dir`, and returns the state's
+/// result. If an entry fails, the others are still applied and their changes are reported.
 fn apply_entries(
     host: &HostMut,
     args: &Args,
     dir: &Path,
     items: &DesiredEntries,
     unmanaged: &[PathBuf],
-    changes: &mut Map,
-) -> Result<(), FunctionError> {
+) -> StateResult {
+    let mut changes = Map::new();
+    let mut failures = BTreeSet::new();
     for (path, item) in items {
-        if item.must_remove_existing(host, args, path)? {
-            host.remove(path)?;
+        match item.apply(host, args, path) {
+            Ok(applied) => {
+                changes.insert(path.display().to_string(), applied);
+            }
+            Err(failure) => {
+                failures.insert(failure.to_string());
+                if host.is_stopped() {
+                    break;
+                }
+            }
         }
-        changes
-            .insert(path.display().to_string(), item.check(host, args, path)?.apply(host)?.changes);
     }
 
-    if !unmanaged.is_empty() {
-        unmanaged.iter().try_for_each(|path| host.remove_below(dir, path))?;
+    if let Err(failure) = unmanaged.iter().try_for_each(|path| host.remove_below(dir, path)) {
+        failures.insert(failure.to_string());
+    } else if !unmanaged.is_empty() {
         changes.insert(
             "removed".into(),
             unmanaged.iter().map(|path| path.to_string_lossy()).collect(),
         );
     }
-    Ok(())
+
+    match join_failures(failures) {
+        None => StateResult::new(format!("Recursively updated {}", dir.display()), changes),
+        Some(comment) => StateResult::new(comment, changes).failed(),
+    }
+}
+
+/// Returns a comment with one line for each failure, or `None` if there are none.
+fn join_failures(failures: BTreeSet<String>) -> Option<String> {
+    (!failures.is_empty()).then(|| Vec::from_iter(failures).join("\n"))
 }
 
 /// Returns the arguments of an equivalent `file.managed` state for each file that a `file.recurse`

@@ -149,3 +149,20 @@ fn files_behind_a_kept_link_are_not_merged() {
     );
     assert_eq!(host.sh("echo d/*/*"), "d/cur/f d/v1/stale");
 }
+
+#[test]
+fn an_entry_that_fails_does_not_stop_the_others() {
+    let host = Sandbox::new("mkdir d srv/d; touch d/link srv/d/a srv/d/z; ln -s a srv/d/link");
+    let tree = json!({"name": "/d", "source": "salt://d", "keep_symlinks": true});
+    for test in [true, false] {
+        let report = host.run("file.recurse", &tree, test);
+        assert!(report.result == Some(false) && report.comment.contains("/d/link"), "{report:?}");
+        assert!(
+            ["/d/a", "/d/z"].iter().all(|path| report.changes[*path].is_object()),
+            "{report:?}"
+        );
+    }
+
+    assert_eq!(host.sh("find d -type f | sort | xargs"), "d/a d/link d/z");
+    host.assert_fails_unchanged("file.recurse", tree, "/d/link");
+}
