@@ -35,7 +35,8 @@ pub enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// Parses a URL or an absolute path. A `?saltenv=` in a `salt://` URL overrides `saltenv`.
+    /// Parses a URL or an absolute path. A `?saltenv=` in a `salt://` URL overrides `saltenv`. A
+    /// `|` at the start of its path is Salt's escape for unusual file names, and is dropped.
     ///
     /// Fails if the scheme is unsupported, a local path is relative, a `salt://` path contains
     /// `..`, or a remote URL contains a control character.
@@ -43,6 +44,7 @@ impl<'a> Source<'a> {
         match url.split_once("://").filter(|_| !url.starts_with('/')).unwrap_or(("file", url)) {
             ("salt", rest) => {
                 let (path, saltenv) = rest.split_once("?saltenv=").unwrap_or((rest, saltenv));
+                let path = path.trim_start_matches('|');
                 if path.split('/').any(|part| part == "..") {
                     return Err(ArgumentError(format!(
                         "invalid source {url}: the path could lead outside the file root; write \

@@ -106,7 +106,11 @@ impl ContentSource {
 
     /// Returns the last component of the source's path, without a query string.
     pub fn file_name(&self) -> &str {
-        self.url.split('?').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
+        let path = match self.source() {
+            Source::Tree { path, .. } => path,
+            Source::Local(_) | Source::Remote => self.url.split('?').next().unwrap_or_default(),
+        };
+        path.rsplit('/').next().unwrap_or_default()
     }
 
     /// Returns the expected hash from `source_hash`, which is either a hash or the URL of a list of

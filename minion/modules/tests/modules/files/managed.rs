@@ -298,3 +298,14 @@ fn a_template_is_not_rendered_into_its_own_file() {
     }
     host.assert_in_sync(MANAGED, json!({"name": "/f", "source": "/f"}));
 }
+
+#[test]
+fn an_escaped_salt_url_names_the_file_after_the_bar() {
+    let host = Sandbox::new("echo a >'srv/what?.txt'; touch outside");
+    host.assert_converges(MANAGED, json!({"name": "/f", "source": "salt://|what?.txt"}));
+    host.assert_fails_unchanged(
+        MANAGED,
+        json!({"name": "/f", "source": "salt://|../outside"}),
+        "could lead outside the file root",
+    );
+}
