@@ -543,6 +543,13 @@ impl DeclaredRepository {
         let git = &self.git;
         let remote = &self.remote;
         if old.url != new.url {
+            // The new remote may have another history, so forget the old one's branches. Do this
+            // before the URL changes, so that an interrupted run repeats it.
+            let prefix = format!("refs/remotes/{remote}/");
+            for name in git.read(host, &["for-each-ref", "--format=%(refname)", &prefix])?.lines() {
+                git.run(host, &["update-ref", "--no-deref", "-d", name])?;
+            }
+
             git.run(
                 host,
                 &["remote", if old.url.is_some() { "set-url" } else { "add" }, remote, &self.url],

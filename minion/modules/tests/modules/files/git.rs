@@ -213,3 +213,14 @@ fn a_checkout_needs_a_revision_or_a_new_branch() {
     host.call("git.checkout /up opts='-b new'");
     assert_eq!(host.call("git.current_branch /up"), "new");
 }
+
+#[test]
+fn a_clone_follows_a_new_remote_with_another_history() {
+    let (host, clone) = upstream();
+    host.assert_converges(LATEST, clone.clone());
+    host.sh(&format!("git init -b main other; cd other; echo new >f; git add f; {COMMIT}"));
+
+    let url = format!("file://{}", host.real_path("/other"));
+    host.assert_converges(LATEST, with(&clone, json!({"name": url, "force_reset": true})));
+    assert_eq!(host.sh("cat w/f"), "new");
+}
