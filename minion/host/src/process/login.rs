@@ -6,9 +6,11 @@
 //! ```
 //!
 //! util-linux's `runuser` switches the user, and applies the groups and PAM limits of a login. The
-//! directory and the variables only take effect after the switch. The user therefore enters the
-//! directory with the user's own permissions, and `PATH` or `LD_PRELOAD` cannot influence a program
-//! that still runs as root. The value of a variable never appears on a command line.
+//! variables only take effect after the switch, so `PATH` or `LD_PRELOAD` cannot influence a
+//! program that still runs as root. The value of a variable never appears on a command line.
+//!
+//! A `cwd` that no other user can redirect is entered before the switch. The user enters any other
+//! directory with the user's own permissions.
 
 use super::Program;
 use super::paths::CheckedPaths;

@@ -64,7 +64,7 @@ pub(super) struct CheckedPaths {
     /// The command line, in which paths that another user could redirect are replaced with
     /// `/proc/PID/fd/N`.
     pub(super) words: Vec<String>,
-    /// The open working directory, if another user could redirect its path.
+    /// The open working directory, if it is entered through a descriptor instead of by name.
     pub(super) directory: Option<File>,
     pins: Vec<Pin>,
 }
@@ -102,7 +102,8 @@ impl CheckedPaths {
 
         if program.cwd.is_some() {
             let directory = match other_user {
-                Some(uid) => check_for_user(uid, &login.dir, Access::Open).map(|()| None),
+                Some(uid) => check_for_user(uid, &login.dir, Access::Open)
+                    .map(|()| open_for_user(&login.dir)),
                 None => pin_directory(&login.dir),
             };
             checked.directory = directory.map_err(|error| path_error(&login.dir, error))?;
@@ -222,6 +223,23 @@ fn pin_directory(path: &Path) -> io::Result<Option<File>> {
         return Ok(None);
     }
     examined.location.ok_or_else(not_found)?.open(OFlags::PATH | OFlags::DIRECTORY).map(Some)
+}
+
+/// Opens the working directory of a program that runs as another user. As in Salt, the program can
+/// then start below a directory that only root may enter.
+///
+/// Returns `None` if another user could redirect `path`, or if the minion cannot enter it. The
+/// program's user then enters the directory by name, with that user's own permissions.
+fn open_for_user(path: &Path) -> Option<File> {
+    let examined = Resolver::machine().examine(path, LastLink::Follow).ok()?;
+    if examined.can_be_redirected {
+        return None;
+    }
+
+    // Opening with `O_PATH` needs no permission on the directory itself, but looking up `.` does.
+    // Root may lack it on NFS.
+    let directory = examined.location?.open(OFlags::PATH | OFlags::DIRECTORY).ok()?;
+    pinned_path(&directory).join(".").is_dir().then_some(directory)
 }
 
 fn create(location: &ResolvedPath<'_>, umask: u32) -> io::Result<File> {

@@ -173,3 +173,23 @@ fn check_pillar_verifies_keys_and_types() {
     );
     host.assert_fails("test.check_pillar", json!({"name": "x"}), "no pillar key to check");
 }
+
+#[test]
+fn another_user_starts_below_a_directory_that_only_root_may_enter() {
+    if !is_root() {
+        return;
+    }
+
+    let host = Sandbox::new(
+        "mkdir -p private/work own; chmod 700 private; echo found >private/work/f
+         ln -s ../private/work own/link; chown -h daemon own own/link",
+    );
+    let run_in = |cwd: &str| {
+        let command = json!({"name": "cat f", "cwd": host.real_path(cwd), "runas": "daemon"});
+        host.run("cmd.run", &command, false)
+    };
+    assert_eq!(run_in("/private/work").changes["stdout"], "found");
+
+    // The user's own link must not give the same access.
+    assert_eq!(run_in("/own/link").result, Some(false));
+}
