@@ -1,6 +1,7 @@
 //! Formats the diff of a file's content, and decides whether a difference counts as a change for
 //! the states that watch the file.
 
+use crate::source::is_binary;
 use crate::{Args, ArgumentError};
 use similar::TextDiff;
 use similar::udiff::UnifiedHunkHeader;
@@ -9,6 +10,9 @@ use std::time::Duration;
 /// The size in bytes of the largest file for which a diff is shown. All diffs of a state run must
 /// fit into one job return.
 pub(super) const SHOWN_BYTES_MAX: u64 = 1 << 20;
+
+/// The number of bytes from which Salt decides whether a file is too binary for a diff.
+const SAMPLE_BYTES: usize = 512;
 
 /// The time limit for finding a minimal diff. After it, a longer diff is accepted.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
@@ -22,15 +26,26 @@ pub(super) fn describe_change(
     old: &[u8],
     new: &[u8],
 ) -> Result<String, ArgumentError> {
-    let text = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    Ok(match (text(old), text(new)) {
+    Ok(match [old, new].map(|content| is_binary(content, SAMPLE_BYTES)) {
         _ if !args.flag("show_changes", true)? => "<show_changes=False>".into(),
         _ if is_large(old) || is_large(new) => "Replace large file".into(),
-        (Some(old), Some(new)) => unified(old, new),
-        (Some(_), None) => "Replace text file with binary file".into(),
-        (None, Some(_)) => "Replace binary file with text file".into(),
-        (None, None) => "Replace binary file".into(),
+        [false, false] => unified(&decode(old), &decode(new)),
+        [false, true] => "Replace text file with binary file".into(),
+        [true, false] => "Replace binary file with text file".into(),
+        [true, true] => "Replace binary file".into(),
     })
+}
+
+/// Decodes `content` as UTF-8, and each byte that is not valid in UTF-8 as Latin-1.
+///
+/// Valid text must stay as it is even next to such a byte, or a secret in it would not be masked.
+fn decode(content: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in content.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().copied().map(char::from));
+    }
+    text
 }
 
 fn is_large(content: &[u8]) -> bool {

@@ -309,3 +309,18 @@ fn an_escaped_salt_url_names_the_file_after_the_bar() {
         "could lead outside the file root",
     );
 }
+
+#[test]
+fn text_in_latin_1_gets_a_diff_and_binary_content_does_not() {
+    let host = Sandbox::new(r"printf 'caf\351 a\n' >f; printf 'caf\351 b\n' >srv/f");
+    let file = json!({"name": "/f", "source": "salt://f"});
+    let diff = || host.assert_converges(MANAGED, file.clone())["diff"].take();
+    assert_eq!(diff(), "--- \n+++ \n@@ -1 +1 @@\n-café a\n+café b\n");
+
+    // UTF-8 on the same line stays intact, so that a secret in it can still be masked.
+    host.sh(r"printf 'caf\351 password=gr\303\274n\n' >srv/f");
+    assert_eq!(diff(), "--- \n+++ \n@@ -1 +1 @@\n-café b\n+café password=grün\n");
+
+    host.sh(r"printf '\351\351\351 b\n' >srv/f");
+    assert_eq!(diff(), "Replace text file with binary file");
+}
