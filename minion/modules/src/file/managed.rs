@@ -172,7 +172,7 @@ impl ManagedFile {
         } else if let Some(content) = &content
             && let Some([old, new]) = content.differs_from(host.open_existing(&self.path)?, name)?
         {
-            changes.insert("diff".into(), diff::describe_change(args, &old, &new)?.into());
+            changes.insert("diff".into(), self.describe_change(host, &old, &new)?.into());
             is_ignored = diff::is_ignored(args, &old, &new)?;
         }
 
@@ -202,6 +202,21 @@ impl ManagedFile {
         )
     }
 
+    /// Returns the diff to report, unless the setting `obfuscate_templates` hides it.
+    fn describe_change(
+        &self,
+        host: &Host,
+        old: &[u8],
+        new: &[u8],
+    ) -> Result<String, FunctionError> {
+        if self.args.non_empty("template").is_some()
+            && host.tree().option("obfuscate_templates")?.is_some()
+        {
+            return Ok("<Obfuscated Template>".into());
+        }
+        Ok(diff::describe_change(&self.args, old, new)?)
+    }
+
     /// Returns the change that creates the missing file. Without `content`, the file is created
     /// empty.
     fn plan_creation(self, host: &Host, content: Option<Content>) -> CheckResult {
@@ -218,7 +233,7 @@ impl ManagedFile {
             }
             Some(content) if args.flag("new_file_diff", false)? => {
                 let [old, new] = content.differs_from(io::empty(), name)?.unwrap_or_default();
-                changes = json!({"diff": diff::describe_change(args, &old, &new)?});
+                changes = json!({"diff": self.describe_change(host, &old, &new)?});
                 predicted = changes.clone();
             }
             Some(_) => {}

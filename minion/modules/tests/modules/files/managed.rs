@@ -324,3 +324,13 @@ fn text_in_latin_1_gets_a_diff_and_binary_content_does_not() {
     host.sh(r"printf '\351\351\351 b\n' >srv/f");
     assert_eq!(diff(), "Replace text file with binary file");
 }
+
+#[test]
+fn obfuscate_templates_hides_only_the_diffs_of_templates() {
+    let host = Sandbox::new("touch f; mkdir srv/options; echo 1 >srv/options/obfuscate_templates");
+    let file = json!({"name": "/f", "contents": "a"});
+    assert_ne!(host.assert_converges(MANAGED, file.clone())["diff"], "<Obfuscated Template>");
+
+    let template = with(&file, json!({"template": "jinja"}));
+    assert_eq!(host.assert_converges(MANAGED, template)["diff"], "<Obfuscated Template>");
+}
