@@ -20,7 +20,7 @@ use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{
-    ApiErrorCode, JobHistory, JobPage, JobState, JobSummary, JobView, MissingMinion, ReturnView,
+    ApiErrorCode, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary, JobView, MissingMinion, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;
@@ -496,7 +496,7 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
         dl class="facts" {
             @if let Some(result) = result {
                 (fact("State", progress_badge(result.state)))
-                (fact("Exit code", result.retcode.to_string()))
+                (fact("Return code", result.retcode.to_string()))
                 (fact("Duration", human_millis(result.duration_ms)))
                 (fact("Received by master", result.master.as_str()))
             } @else if let Some(missing) = missing {
@@ -525,7 +525,8 @@ pub(super) fn result_body(view: &JobView, minion: &MinionId, history: &JobHistor
 /// Renders the steps of a job on one minion, and the suggested remedy if there is one.
 fn result_history(history: &JobHistory) -> Markup {
     let rows = html! {
-        @for step in &history.steps {
+        // The reasons for a failure are part of the return value, which is shown above.
+        @for step in history.steps.iter().filter(|step| step.step != HistoryStepKind::Reason) {
             tr {
                 th scope="row" {
                     @if let Some(time) = step.at { (timestamp(time)) } @else { "now" }
