@@ -31,6 +31,7 @@ pub mod request_context;
 pub mod scope;
 pub mod serve;
 pub mod stall;
+mod unread_body;
 
 pub use authorise::{Authenticator, Caller, Operator};
 pub use error::HttpError;

@@ -9,8 +9,8 @@
 use super::authorise::Caller;
 use super::error::HttpError;
 use super::stall::WriteTimeoutStream;
+use super::unread_body::UnreadBody;
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -251,14 +251,20 @@ async fn serve_connection<S>(
     let request_client = client.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let router = router.clone();
-        let mut request = request.map(Body::new);
+        let (head, incoming) = request.into_parts();
+        let (unread_body, body) = UnreadBody::track(incoming);
+        let mut request = Request::from_parts(head, body);
         request.extensions_mut().insert(caller);
         if let Some(binding) = binding {
             request.extensions_mut().insert(binding);
         }
 
         request.extensions_mut().insert(request_client.clone());
-        async move { router.oneshot(request).await }
+        async move {
+            let response = router.oneshot(request).await;
+            unread_body.discard().await;
+            response
+        }
     });
 
     let connection = hyper::server::conn::http1::Builder::new()

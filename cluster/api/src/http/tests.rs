@@ -450,3 +450,28 @@ async fn the_socket_serves_its_own_user_and_stops_when_cancelled() {
     tasks.close();
     tokio::time::timeout(Duration::from_secs(10), tasks.wait()).await.expect("every task ended");
 }
+
+#[tokio::test]
+async fn a_connection_stays_usable_after_a_request_is_refused_before_its_body_arrives() {
+    let home = tempfile::tempdir().expect("a directory");
+    let path = home.path().join("master.sock");
+    let listener = bind_unix(&path).await.expect("the socket is bound");
+    let tasks = TaskTracker::new();
+    let stop = CancellationToken::new();
+    let router = Router::new().route("/page", get(|| async { "content" }));
+    let context = ConnectionContext::new(router, deadline_state().rejections, stop.clone());
+    tasks.spawn(serve_unix(listener, context, tasks.clone()));
+
+    // Give the server time to refuse the method, and only then send the body and another request.
+    let mut stream = UnixStream::connect(&path).await.expect("connected");
+    let refused = b"POST /page HTTP/1.1\r\nhost: x\r\ncontent-length: 2\r\n\r\n";
+    stream.write_all(refused).await.expect("sent");
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    let rest = b"{}GET /page HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    stream.write_all(rest).await.expect("the connection is open");
+
+    let mut responses = String::new();
+    stream.read_to_string(&mut responses).await.expect("answered");
+    assert!(responses.starts_with("HTTP/1.1 405") && responses.ends_with("content"), "{responses}");
+    stop.cancel();
+}
