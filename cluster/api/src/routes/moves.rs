@@ -146,7 +146,10 @@ pub async fn move_minions(
     for (minion, from) in &request.minions {
         match move_status(&api, &master_list, minion, from, to) {
             MoveStatus::Moved(master) => drop(response.moved.insert(minion.clone(), master)),
-            MoveStatus::Unreachable(reason) => {
+            // The old master can report a minion's departure before the new one reports its
+            // arrival, so a client that polls has to keep waiting.
+            MoveStatus::Disconnected(_) if !request.ask => response.asked.push(minion.clone()),
+            MoveStatus::Disconnected(reason) | MoveStatus::Unreachable(reason) => {
                 response.stayed.push(UnmovedMinion { minion: minion.clone(), reason })
             }
             MoveStatus::Pending(..) if !request.ask => response.asked.push(minion.clone()),
@@ -192,7 +195,9 @@ enum MoveStatus {
     /// The minion is at the destination or, if none was given, has left its original master. Holds
     /// the name of its current master.
     Moved(String),
-    /// The minion cannot be told to move, for the given reason.
+    /// No master reports a connection with the minion. Holds the reason to show.
+    Disconnected(String),
+    /// The minion cannot be told to move, for another reason.
     Unreachable(String),
     /// The minion is connected to the given master and still has to move.
     Pending(MasterId, Ordinal),
@@ -237,9 +242,9 @@ fn move_status(
         ),
         (Presence::Connected | Presence::Disconnected, _) => match whereabouts.since {
             Some(since) => {
-                MoveStatus::Unreachable(format!("the minion has been disconnected since {since}"))
+                MoveStatus::Disconnected(format!("the minion has been disconnected since {since}"))
             }
-            None => MoveStatus::Unreachable("the minion is not connected".into()),
+            None => MoveStatus::Disconnected("the minion is not connected".into()),
         },
     }
 }

@@ -120,8 +120,8 @@ fn timed_out(minion: MinionId, from: &BTreeMap<MinionId, String>) -> UnmovedMini
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
     let reason = format!(
-        "the minion did not connect to another master within {seconds} s and still uses {master}; \
-         check that it can reach ports 4505 and 4506 of the new master"
+        "the minion did not move from {master} to another master within {seconds} s; check that \
+         it is running and can reach ports 4505 and 4506 of the new master"
     );
     UnmovedMinion { minion, reason }
 }
@@ -314,7 +314,7 @@ mod tests {
         assert!(output.contains("    d: it is not connected\n"), "{output}");
         assert!(
             output.contains(
-                "    e: the minion did not connect to another master within 10 s and still uses m1"
+                "    e: the minion did not move from m1 to another master within 10 s"
             ),
             "{output}"
         );
