@@ -20,7 +20,8 @@ use saltern_delivery::watch::Returns;
 use saltern_wire::access::Role;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{
-    ApiErrorCode, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary, JobView, MissingMinion, ReturnView,
+    ApiErrorCode, HistoryStepKind, JobHistory, JobPage, JobState, JobSummary, JobView,
+    MissingMinion, ReturnView,
 };
 use saltern_wire::io::draw;
 use saltern_wire::job::Progress;

@@ -130,7 +130,7 @@ impl WebUiVisit {
         browser.tab_to(&format!("main a[href='/ui/drills/{name}']"))?;
         browser.press("Enter")?;
         browser.wait("the report", &format!("document.title.startsWith('Drill {name}')"))?;
-        browser.wait_for("Another master leads at once")?;
+        browser.wait_for("Another master becomes the leader immediately")?;
         let verdict_label = "[...document.querySelectorAll('main dt')].find(name => name.textContent === \
                     'Verdict')";
         let shown =

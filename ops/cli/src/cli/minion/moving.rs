@@ -313,9 +313,7 @@ mod tests {
 
         assert!(output.contains("    d: it is not connected\n"), "{output}");
         assert!(
-            output.contains(
-                "    e: the minion did not move from m1 to another master within 10 s"
-            ),
+            output.contains("    e: the minion did not move from m1 to another master within 10 s"),
             "{output}"
         );
 
