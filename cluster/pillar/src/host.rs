@@ -22,7 +22,7 @@ use saltern_sls::top::{PILLARENV_NARROWS, UNMERGED_PILLAR_TOPS};
 use saltern_sls::{Decrypt, Host as _, Minion, SlsSource, Tree, pillar};
 use saltern_store::view::MineReader;
 use saltern_wire::access::ReadScope;
-use saltern_wire::function::Invocation;
+use saltern_wire::function::{Invocation, split_command_line};
 use saltern_wire::io::draw;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::Labels;
@@ -225,7 +225,7 @@ impl RenderHost {
         let line = argument(call, 0, "cmd")?;
         let mut command = shell(line);
         if call.keywords.get("python_shell") == Some(&false.into()) {
-            let arguments = shlex::split(line).unwrap_or_default();
+            let arguments = split_command_line(line).unwrap_or_default();
             let (program, arguments) = arguments
                 .split_first()
                 .ok_or("invalid command: it is empty or has an unclosed quote")?;

@@ -6,6 +6,7 @@
 //! command from the error alone.
 
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
+use saltern_wire::function::split_command_line;
 use saltern_wire::{Map, Value};
 
 /// The arguments of one function call, bound to the function's parameters.
@@ -214,11 +215,11 @@ impl Args {
         Ok(maps.into_iter().flat_map(Map::clone).collect())
     }
 
-    /// Splits the argument `name` into words as a shell would. A list is first joined with spaces.
+    /// Splits the argument `name` with [`split_command_line`]. A list is first joined with spaces.
     ///
     /// Fails if a quote is not closed, or if an item is not a string, number or boolean.
     pub fn shell_words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
-        shlex::split(&self.texts(name)?.join(" "))
+        split_command_line(&self.texts(name)?.join(" "))
             .ok_or_else(|| ArgumentError(format!("argument {name} contains an unclosed quote")))
     }
 

@@ -322,6 +322,41 @@ fn split_keyword(word: &str) -> Option<(&str, &str)> {
     (starts_validly && continues_validly && !text.starts_with('=')).then_some((name, text))
 }
 
+/// Splits a command line into words as Salt does when it uses no shell. Returns `None` if a quote
+/// is not closed, or if the line ends in the middle of an escape.
+///
+/// The rules are those of Python's `shlex.split`, which the `shlex` crate does not follow. A `#`
+/// starts no comment, and between double quotes a backslash escapes only `"` and `\`.
+pub fn split_command_line(line: &str) -> Option<Vec<String>> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    let mut characters = line.chars();
+    while let Some(character) = characters.next() {
+        if quote.is_none() && matches!(character, ' ' | '\t' | '\r' | '\n') {
+            words.extend(word.take());
+            continue;
+        }
+
+        let text = word.get_or_insert_default();
+        match (quote, character) {
+            (None, '\'' | '"') => quote = Some(character),
+            (Some(open), _) if open == character => quote = None,
+            (None | Some('"'), '\\') => {
+                let escaped = characters.next()?;
+                if quote.is_some() && !matches!(escaped, '"' | '\\') {
+                    text.push('\\');
+                }
+                text.push(escaped);
+            }
+            _ => text.push(character),
+        }
+    }
+
+    words.extend(word);
+    quote.is_none().then_some(words)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -366,6 +401,20 @@ mod tests {
             call(&["test.arg", "a=1", "a=2"]),
             Err(ArgumentParseError::DuplicateKeyword("a".into()))
         );
+    }
+
+    #[test]
+    fn a_command_line_is_split_as_python_splits_it() {
+        for (line, expected) in [
+            ("echo #x a#b", json!(["echo", "#x", "a#b"])),
+            (" a\r\n'' b' c'\\ d ", json!(["a", "", "b c d"])),
+            (r#""\$1 \" \\ '" '\"'"#, json!([r#"\$1 " \ '"#, r#"\""#])),
+            ("", json!([])),
+            ("a 'b", json!(null)),
+            ("a \\", json!(null)),
+        ] {
+            assert_eq!(json!(split_command_line(line)), expected, "{line}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::{
 };
 use futures::FutureExt;
 use saltern_wire::Value;
+use saltern_wire::function::split_command_line;
 use serde_json::json;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -72,7 +73,7 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
         // A list is executed directly, without a shell.
         (Some(words), _) => words,
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
-        (None, None) => shlex::split(&args.required_text("cmd")?).ok_or_else(|| {
+        (None, None) => split_command_line(&args.required_text("cmd")?).ok_or_else(|| {
             ArgumentError(
                 "cmd contains an unclosed quote; close or escape the quote in the \
                                  command"

@@ -11,6 +11,7 @@ use crate::{
     Access, Args, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, StateResult, parameters, python,
 };
+use saltern_wire::function::split_command_line;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
@@ -247,7 +248,7 @@ fn parse_stateful_output(stdout: &str) -> Option<(bool, Map, &str)> {
     } else {
         let (before, last_line) = stdout.rsplit_once('\n').unwrap_or(("", stdout));
         let mut pairs = Map::new();
-        for word in shlex::split(last_line)? {
+        for word in split_command_line(last_line)? {
             let (name, value) = word.split_once('=')?;
             pairs.insert(name.to_owned(), Value::from(value));
         }

@@ -5,6 +5,7 @@
 //! `skip_translate` argument therefore has no effect.
 
 use saltern_host::{python, validate};
+use saltern_wire::function::split_command_line;
 use serde_json::{Map, Value, json};
 
 /// The notation of a Docker setting: a function that parses a value, and an example of a valid
@@ -137,12 +138,12 @@ fn joined_pairs(value: &Value, separator: char) -> Option<Value> {
     )
 }
 
-/// Parses a command, which is a list of arguments or a string that is split as a shell would split
-/// it.
+/// Parses a command, which is a list of arguments or a string that is split into words as in
+/// Salt.
 fn command(value: &Value) -> Option<Value> {
     value
         .as_array()
-        .map_or_else(|| shlex::split(&text(value)?), |words| words.iter().map(text).collect())
+        .map_or_else(|| split_command_line(&text(value)?), |words| words.iter().map(text).collect())
         .map(Into::into)
 }
 

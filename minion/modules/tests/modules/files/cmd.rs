@@ -111,6 +111,14 @@ fn a_script_is_private_to_its_user_and_removed_afterwards() {
 }
 
 #[test]
+fn a_number_sign_starts_no_comment_without_a_shell() {
+    let host = Sandbox::new(r#"echo 'printf "<%s>" "$@"' >srv/s"#);
+
+    assert_eq!(host.call("cmd.run 'echo #x y' python_shell=False"), "#x y");
+    assert_eq!(host.call("cmd.script salt://s 'a #x y'")["stdout"], "<a><#x><y>");
+}
+
+#[test]
 fn a_script_receives_the_items_of_a_list_from_the_command_line_unchanged() {
     let host = Sandbox::new(r#"echo 'printf "<%s>" "$@"' >srv/s"#);
 
