@@ -45,7 +45,12 @@ pub async fn change(
     // when the request id is bound.
     let request_id =
         request_id.bind(&api, &operator, "cluster.members", &(request.change, &request.master))?;
-    let answer = admin(&api, &operator).change(&request, request_id).await?;
+
+    // Probe as the cluster status does, so that the plan does not count on a master that has just
+    // died.
+    let unresponsive = super::cluster::probe_members(&api).await.unresponsive;
+    let answer =
+        admin(&api, &operator).change_after_probe(&request, request_id, &unresponsive).await?;
     if !request.dry_run {
         let change = request.change;
         let master = &answer.plan.name;

@@ -66,9 +66,22 @@ impl MemberAdmin<'_> {
         request: &MemberRequest,
         request_id: RequestId,
     ) -> Result<MemberResponse, ApiError> {
+        self.change_after_probe(request, request_id, &[]).await
+    }
+
+    /// Does the same as [`Self::change`], but counts the masters in `unresponsive` as unreachable
+    /// even if they answered their last periodic probe.
+    ///
+    /// Fails in the same cases as [`Self::change`].
+    pub async fn change_after_probe(
+        &self,
+        request: &MemberRequest,
+        request_id: RequestId,
+        unresponsive: &[MasterId],
+    ) -> Result<MemberResponse, ApiError> {
         self.consensus.confirm(CONFIRM_TIMEOUT).await?;
         let master_list = self.master_list()?;
-        let plan = self.plan(&master_list, request).await?;
+        let plan = self.plan(&master_list, request, unresponsive).await?;
 
         if request.dry_run {
             let waits_for = self.pending_step(&plan, &master_list);
@@ -226,9 +239,11 @@ impl MemberAdmin<'_> {
         &self,
         master_list: &MasterList,
         request: &MemberRequest,
+        unresponsive: &[MasterId],
     ) -> Result<MembershipPlan, ApiError> {
         let survey = self.files.survey().await;
         let mut situation = self.situation(master_list);
+        situation.reachable.retain(|id| !unresponsive.contains(id));
         situation.missing_files =
             situation.reachable.iter().copied().filter(|id| survey.lags(*id)).collect();
 
