@@ -335,7 +335,8 @@ fn wrong_token() -> HttpError {
 /// tell the two cases apart.
 fn unknown_token(id: TokenId) -> HttpError {
     denied(format!(
-        "API token {id} is unknown, was revoked or has expired; ask an admin for a new one"
+        "API token {id} is unknown, was revoked or has expired; ask an admin for a new one \
+         (restoring a backup revokes all tokens)"
     ))
 }
 

@@ -49,7 +49,7 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "master          {} ({})", self.name, FIRST_MASTER)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
-        writeln!(f, "API token       {}", self.api_token_file.display())?;
+        writeln!(f, "bootstrap token {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(f, "Start this master with the same configuration:")?;
         writeln!(f, "{}", super::START_COMMANDS)?;

@@ -105,7 +105,7 @@ impl fmt::Display for Joined {
         writeln!(f, "master          {} ({})", self.name, self.master)?;
         writeln!(f, "CA fingerprint  {}", self.ca_fingerprint)?;
         writeln!(f, "data directory  {}", self.data_dir.display())?;
-        writeln!(f, "API token       {}", self.api_token_file.display())?;
+        writeln!(f, "bootstrap token {}", self.api_token_file.display())?;
         writeln!(f)?;
         writeln!(
             f,

@@ -262,7 +262,7 @@ impl MemberAdmin<'_> {
             let names: Vec<String> = secrets.into_iter().map(|secret| secret.record.name).collect();
             if !names.is_empty() {
                 plan.view.warnings.push(format!(
-                    "the removed master could read these secrets, so change them afterwards with \
+                    "the removed master could read these secrets, so consider changing them with \
                      `saltern secret set`: {}",
                     names.join(", ")
                 ));

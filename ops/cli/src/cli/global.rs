@@ -168,8 +168,14 @@ impl GlobalOptions {
     /// are identified by a token over `https`, and by their Unix user or a token on a socket.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
-            "Requests over HTTPS need an API token. Pass it with --token-file FILE or in \
-             SALTERN_TOKEN; `saltern token whoami` shows its permissions."
+            if self.token_file.is_none()
+                && std::env::var_os("SALTERN_TOKEN").is_none_or(|text| text.is_empty()) {
+                "Requests over HTTPS need an API token. Pass it with --token-file FILE, or set \
+                 SALTERN_TOKEN_FILE or SALTERN_TOKEN."
+            } else {
+                "The token was read from --token-file, SALTERN_TOKEN_FILE or SALTERN_TOKEN, \
+                 whichever is set first in this order."
+            }
         } else {
             "Without a token, only root and the master's own user are allowed to use the Unix \
              socket. If a token is set, its permissions apply instead: check --token-file, \

@@ -201,6 +201,11 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
         return Finding::error("quorum", "cluster", text, remedy);
     }
 
+    // If no master has failed and one is joining, the operator only has to wait.
+    let is_any_joining = status.members.iter().any(is_joining);
+    let has_none_failed =
+        status.members.iter().all(|member| member.reachable || is_joining(member));
+
     match (status.failure_tolerance, voters) {
         (0, 1) => Finding::warning(
             "quorum",
@@ -208,6 +213,13 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
             text,
             "a cluster with one voter cannot survive its failure; add two more masters; see \
              how-to/manage-masters.md in the documentation",
+        ),
+        (0, _) if is_any_joining && has_none_failed => Finding::error(
+            "quorum",
+            "cluster",
+            text,
+            "a master is still joining, and cannot vote until it has caught up; wait until \
+             `saltern cluster status` no longer shows it as joining, then check again",
         ),
         (0, _) => Finding::error(
             "quorum",
@@ -219,6 +231,10 @@ fn judge_quorum(status: &ClusterStatus) -> Finding {
         ),
         _ => Finding::ok("quorum", "cluster", text),
     }
+}
+
+fn is_joining(member: &MemberStatus) -> bool {
+    member.role == "joining"
 }
 
 fn is_voter(member: &MemberStatus) -> bool {
@@ -246,10 +262,18 @@ fn judge_member(member: &MemberStatus) -> Finding {
     }
 
     if !member.reachable {
-        let remedy = format!(
-            "run `systemctl status saltern-master` on {name}, then check the network to it; see \
-             runbook/master-died.md in the documentation"
-        );
+        let remedy = if is_joining(member) {
+            format!(
+                "{name} is still joining; if you have just started it, wait a few seconds; \
+                 otherwise run `systemctl status saltern-master` on {name}, then check the \
+                 network to it"
+            )
+        } else {
+            format!(
+                "run `systemctl status saltern-master` on {name}, then check the network to it; \
+                 see runbook/master-died.md in the documentation"
+            )
+        };
         return Finding::error("members", name, "the master is not responding", remedy);
     }
 
@@ -384,14 +408,15 @@ fn judge_round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     );
     let text = format!("{slowest_link}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
     if let Some(latency_warning) = &timing.latency_warning {
-        let remedy = "check the masters' CPU load and the network between them, or let the \
-                      cluster choose its timing with `saltern config set profile auto`";
-        return Finding::error(
-            "round_trips",
-            "cluster",
-            format!("{text}; {latency_warning}"),
-            remedy,
+        // The warning has its own measurement, which covers all voters, followed by advice.
+        let (problem, advice) = latency_warning
+            .split_once("; ")
+            .unwrap_or((latency_warning.as_str(), "check the network and the masters' CPU load"));
+        let remedy = format!(
+            "{advice}; a profile is a set of timeouts, see how-to/multi-region.md in the \
+             documentation"
         );
+        return Finding::error("round_trips", "cluster", problem.to_owned(), remedy);
     }
 
     if timing.mismatched_masters.is_empty() {
@@ -842,6 +867,21 @@ mod tests {
             s["failure_tolerance"] = json!(0);
         };
         assert_finding(&judged(single_master), "quorum", Verdict::Warning, "1 voter,");
+    }
+
+    #[test]
+    fn waiting_for_a_joining_master_is_advised_only_if_none_has_failed() {
+        let advises_waiting = |is_voter_reachable: bool| {
+            let status = status(|s| {
+                s["failure_tolerance"] = json!(0);
+                s["members"][1]["reachable"] = json!(is_voter_reachable);
+                s["members"][2]["role"] = json!("joining");
+            });
+            judge_quorum(&status).remedy.is_some_and(|remedy| remedy.contains("still joining"))
+        };
+
+        assert!(advises_waiting(true));
+        assert!(!advises_waiting(false));
     }
 
     #[test]
