@@ -169,7 +169,8 @@ impl GlobalOptions {
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             if self.token_file.is_none()
-                && std::env::var_os("SALTERN_TOKEN").is_none_or(|text| text.is_empty()) {
+                && std::env::var_os("SALTERN_TOKEN").is_none_or(|text| text.is_empty())
+            {
                 "Requests over HTTPS need an API token. Pass it with --token-file FILE, or set \
                  SALTERN_TOKEN_FILE or SALTERN_TOKEN."
             } else {
