@@ -437,7 +437,7 @@ touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     ))?;
     start_and_wait(&mut lab, 0).await?;
     lab.retry(&format!(
-        "saltern job show {jid} | grep 'peers.sls:2: mine.get: .*no master answered'"
+        "saltern job show {jid} | grep 'peers.sls:2: mine.get: .*timed out waiting for a master'"
     ))?;
     lab.run("! test -e $LAB/started").map(drop)
 }
