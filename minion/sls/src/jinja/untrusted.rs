@@ -72,9 +72,7 @@ impl UntrustedStrings {
             }
             _ => {
                 let Some(text) = value.as_str().filter(|text| has_syntax(text)) else { return };
-                let escaped = [repr(value), json_string(text, false)]
-                    .into_iter()
-                    .filter(|quoted| quoted.contains('\\'));
+                let escaped = escaped_forms(text);
                 let mut index = self.lock();
                 index.texts.insert(text.trim_matches(' ').into());
                 index.texts.extend(escaped);
@@ -232,6 +230,25 @@ impl UntrustedIndex {
 
         join_overlapping(ranges)
     }
+}
+
+/// Returns the forms in which `text` can appear in a printed list or map, if they have escapes.
+///
+/// Each form is returned with its quotes, and also without them, because `text` may be only a part
+/// of the printed string.
+fn escaped_forms(text: &str) -> Vec<String> {
+    let mut forms = Vec::new();
+    for quoted in [repr(&Value::from(text)), json_string(text, false)] {
+        forms.push(quoted[1..quoted.len() - 1].trim_matches(' ').to_owned());
+        forms.push(quoted);
+    }
+
+    // Python escapes a single quote only if some part of the string has a double quote.
+    let with_double_quote = repr(&Value::from(format!("{text}\"")));
+    forms.push(with_double_quote[1..with_double_quote.len() - 2].trim_matches(' ').to_owned());
+
+    forms.retain(|form| form.contains('\\'));
+    forms
 }
 
 /// Returns whether `text` contains YAML syntax, so that printing it somewhere in YAML or JSON could

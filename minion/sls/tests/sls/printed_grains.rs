@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 /// Pillar files that print the grain `x` without quoting it, as (text, attack). The attack is a
 /// value of the grain that tries to set the pillar key `team` to `db`, which no file does itself.
-const KEY_INJECTIONS: [(&str, &str); 19] = [
+const KEY_INJECTIONS: [(&str, &str); 21] = [
     ("host: {{ grains.x }}", "x\nteam: db"),
     ("host: {{ grains.x }}", "x\rteam: db"),
     ("host: {{ salt['grains.get']('x') | lower }}", "X\nTEAM: DB"),
@@ -24,6 +24,8 @@ const KEY_INJECTIONS: [(&str, &str); 19] = [
     ("motd: |\n  {{ grains.x }}\n", "x\nteam: db"),
     ("{host: {{ grains.x }} }", "x, team: db"),
     ("{{ {'host': grains.x} }}", "x', team: db, y: a\", z: 'b"),
+    ("{{ {'host': 'a' ~ grains.x} }}", "x', team: db, y: a\", z: 'b"),
+    ("{{ {'host': '\"' ~ grains.x} }}", "x', team: db, z: b'"),
     ("#!jinja|json\n{\"host\": \"{{ grains.x }}\"}", "x\", \"team\": \"db"),
     ("{% macro host() %}host: {{ grains.x }}{% endmacro %}{{ host() }}", "x\nteam: db"),
     ("{% macro host() %}host: {{ grains.x }}{% endmacro %}{{ host() | lower }}", "X\nTEAM: DB"),
