@@ -196,9 +196,9 @@ impl InProcess {
                 outcome = run => outcome,
             };
             if let Err(error) = outbox::write(disk.as_ref(), &outbox, jid, &outcome) {
-                tracing::error!(%jid, %error, "cannot save a job's result, so the job will be reported as \
-                                 interrupted; check that the data directory is writable and has \
-                                 free space");
+                tracing::error!(%jid, %error, "cannot save a job's result, so the job will be \
+                                               reported as interrupted; check that the data \
+                                               directory is writable and has free space");
             }
 
             jobs.lock().remove(&jid);

@@ -162,8 +162,8 @@ impl Journal {
             && let Err(error) = self.rewrite(ledger)
         {
             tracing::warn!(%error, "cannot compact the job journal (the record of which jobs have \
-                                 run), but no record is lost; retrying later, check the free \
-                                 space in the data directory");
+                                    run), but no record is lost; retrying later, check the free \
+                                    space in the data directory");
             self.needs_rewrite = !crate::disk_reserve::is_full(&error.source);
         }
 

@@ -51,8 +51,8 @@ const FILE: &str = "mine";
 pub enum MineError {
     /// The value exceeds the size limit.
     #[error(
-        "the mine value of {function} ({len} bytes) exceeds the limit of \
-             {MINE_VALUE_BYTES_MAX} bytes; make the function return less data"
+        "the mine value of {function} ({len} bytes) exceeds the limit of {MINE_VALUE_BYTES_MAX} \
+         bytes; make the function return less data"
     )]
     TooLarge {
         /// The function that produced the value.
@@ -62,8 +62,8 @@ pub enum MineError {
     },
     /// Too many mine values are already waiting to be committed.
     #[error(
-        "{PENDING_MAX} mine values are already waiting to be stored by the masters; check \
-             that the minion is connected and that the cluster has a quorum"
+        "{PENDING_MAX} mine values are already waiting to be stored by the masters; check that the \
+         minion is connected and that the cluster has a quorum"
     )]
     Full,
     /// The file with the report counter could not be written.
@@ -158,8 +158,9 @@ impl MineValues {
             // The caller may have stopped waiting.
             (Err(error), Some(waiter)) => drop(waiter.send(Err(error))),
             (Err(error), None) => {
-                tracing::error!(%error, "cannot send mine values to the masters; the mine keeps the \
-                                 previous values; fix the reported error, then run mine.update")
+                tracing::error!(%error, "cannot send mine values to the masters; the mine keeps \
+                                         the previous values; fix the reported error, then run \
+                                         mine.update")
             }
         }
     }
@@ -267,9 +268,9 @@ impl MineValues {
         }
 
         if let Err(error) = self.store(file) {
-            tracing::warn!(%error, "cannot update the minion's record of deleted mine values, which \
-                                 does not affect the mine itself; check that the data directory \
-                                 is writable");
+            tracing::warn!(%error, "cannot update the minion's record of deleted mine values, \
+                                    which does not affect the mine itself; check that the data \
+                                    directory is writable");
         }
 
         // A committed report also satisfies callers that wait for an older value of its function.

@@ -114,18 +114,17 @@ impl Executor for SupervisedExecutor {
                 && let Err(error) = stdin.write_all(&encode(&spec)).await
             {
                 tracing::error!(%jid, %error, "cannot pass a job to the process that should run \
-                                 it; check the \
-                                 job's result with `saltern job show`");
+                                               it; check the job's result with `saltern job show`");
             }
 
             match child.wait().await {
                 Ok(status) if status.success() => tracing::debug!(%jid, "job process exited"),
                 Ok(status) => tracing::warn!(%jid, %status, "job process exited abnormally; check \
-                                 the job's result with \
-                                 `saltern job show`"),
+                                                             the job's result with `saltern job \
+                                                             show`"),
                 Err(error) => tracing::error!(%jid, %error, "cannot get the exit status of a job \
-                                 process; check the job's \
-                                 result with `saltern job show`"),
+                                                             process; check the job's result with \
+                                                             `saltern job show`"),
             }
 
             // If the agent has exited, the next agent finds the outcome in the outbox.
@@ -208,8 +207,8 @@ pub enum SuperviseError {
     },
     /// Standard input did not contain a valid job.
     #[error(
-        "no valid job on standard input: {0}; `saltern-minion supervise` is for internal use \
-             and should not be run by hand"
+        "no valid job on standard input: {0}; `saltern-minion supervise` is for internal use and \
+         should not be run by hand"
     )]
     InvalidInput(String),
     /// Another process is running this job or has already run it.
@@ -257,9 +256,8 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     // Write the start marker. Without it, the job could run twice, so fail the job instead.
     if let Err(error) = dir.disk().replace(&path, &encode(&spec)) {
         let text = format!(
-            "the job was not started, because its start cannot be recorded in the \
-                            minion's data directory: {error}; check the directory's free space \
-                            and permissions"
+            "the job was not started, because its start cannot be recorded in the minion's data \
+             directory: {error}; check the directory's free space and permissions"
         );
         let duration_ms = 0;
         let outcome =

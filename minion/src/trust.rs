@@ -57,35 +57,33 @@ pub enum JobRefusal {
     NoMasterList,
     /// The signed bytes cannot be decoded as a job.
     #[error(
-        "the job is malformed: {0}; check that the masters and this minion run compatible \
-             versions"
+        "the job is malformed: {0}; check that the masters and this minion run compatible versions"
     )]
     Malformed(String),
     /// The master named as the job's signer is not in the master list.
     #[error(
-        "the job is signed by master {0}, which is not in the master list, so this minion \
-             does not run it; check `saltern cluster status`, and submit the job again through a \
-             current master"
+        "the job is signed by master {0}, which is not in the master list, so this minion does not \
+         run it; check `saltern cluster status`, and submit the job again through a current master"
     )]
     UnknownSigner(MasterId),
     /// The signature does not match the key of the master named as the job's signer.
     #[error(
-        "the job's signature does not match the key of master {0}; it is corrupt or forged, \
-             so this minion does not run it; if this recurs, check that master and the network \
-             for tampering"
+        "the job's signature does not match the key of master {0}; it is corrupt or forged, so \
+         this minion does not run it; if this recurs, check that master and the network for \
+         tampering"
     )]
     Forged(MasterId),
     /// The job belongs to another cluster.
     #[error(
         "the job belongs to a different cluster, {0}, so this minion does not run it; check \
-             `master` in the minion's configuration"
+         `master` in the minion's configuration"
     )]
     Cluster(ClusterId),
     /// The job was signed before the cluster was restored or recovered, and jobs from that earlier
     /// generation are no longer obeyed.
     #[error(
         "the job was signed before the cluster was restored or recovered (it has generation \
-             {found}, the minimum is {lowest}); submit it again"
+         {found}, the minimum is {lowest}); submit it again"
     )]
     Generation {
         /// The cluster generation in which the job was signed.

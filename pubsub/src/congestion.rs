@@ -99,8 +99,8 @@ fn describe_refusal(algorithm: &str, error: &io::Error) -> String {
             format!("its kernel module is not loaded; run `modprobe tcp_{algorithm}`")
         }
         ErrorKind::PermissionDenied => "permission denied; add it to \
-                                 net.ipv4.tcp_allowed_congestion_control, and remove any `congctl \
-                                 lock` from the route"
+                                        net.ipv4.tcp_allowed_congestion_control, and remove any \
+                                        `congctl lock` from the route"
             .into(),
         _ => error.to_string(),
     };

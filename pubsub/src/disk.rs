@@ -57,8 +57,8 @@ impl Disk for SystemDisk {
         file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(with_path(path))?;
         if bytes.len() as u64 > bytes_max {
             let cause = format!(
-                "{}: the file exceeds the limit of {bytes_max} bytes and was not read; \
-                         check that it is the right file",
+                "{}: the file exceeds the limit of {bytes_max} bytes and was not read; check that \
+                 it is the right file",
                 path.display()
             );
             return Err(Error::new(ErrorKind::FileTooLarge, cause));

@@ -131,7 +131,7 @@ fn log_threads() {
         Ok(threads) => threads,
         Err(error) => {
             tracing::warn!(%error, "cannot list the threads in /proc/self/task, which SIGUSR1 \
-                                 requested; the process keeps running, and no action is needed");
+                                    requested; the process keeps running, and no action is needed");
             return;
         }
     };

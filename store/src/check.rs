@@ -190,8 +190,8 @@ fn check_mark(
             None => summary,
             Some((slot, cause)) => {
                 format!(
-                    "{summary}; copy {slot} of this record is unreadable ({cause}), so the \
-                         other copy is used"
+                    "{summary}; copy {slot} of this record is unreadable ({cause}), so the other \
+                     copy is used"
                 )
             }
         };

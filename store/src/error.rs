@@ -122,8 +122,8 @@ pub enum StoreError {
     /// An earlier write failed, so the data in memory may be ahead of the disk. The master must be
     /// restarted.
     #[error(
-        "this master cannot write because an earlier write to its disk failed; check the \
-             disk, then restart this master"
+        "this master cannot write because an earlier write to its disk failed; check the disk, \
+         then restart this master"
     )]
     Broken,
 }
@@ -243,8 +243,8 @@ impl From<StoreError> for ApiError {
         Self::new(
             ApiErrorCode::Internal,
             format!(
-                "this master cannot read its data: {error}; use another master, \
-                                 and check this one's log"
+                "this master cannot read its data: {error}; use another master, and check this \
+                 one's log"
             ),
         )
     }

@@ -35,8 +35,8 @@ impl StoreHealth {
     pub fn record_bad_data(&self, error: &StoreError) {
         if matches!(error, StoreError::Newer(_)) && self.errors.newer.set(error.to_string()).is_ok()
         {
-            tracing::error!(%error, "this master's version of Saltern is too old for the cluster, so \
-                                 it is stopping; upgrade it and start it again");
+            tracing::error!(%error, "this master's version of Saltern is too old for the cluster, \
+                                     so it is stopping; upgrade it and start it again");
         }
         if matches!(error, StoreError::Corrupt { .. })
             && self.errors.corrupt.set(error.to_string()).is_ok()
@@ -57,8 +57,9 @@ impl StoreHealth {
             return;
         }
         if self.errors.failed.set(error.to_string()).is_ok() {
-            tracing::error!(%error, "cannot write to this master's disk, so the master is stopping; \
-                                 fix the disk or free some space, then restart the master");
+            tracing::error!(%error, "cannot write to this master's disk, so the master is \
+                                     stopping; fix the disk or free some space, then restart the \
+                                     master");
         }
     }
 

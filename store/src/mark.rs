@@ -140,8 +140,7 @@ impl MarkRow {
     pub(crate) fn open(slot: &[u8]) -> Result<Self, String> {
         if slot.len() != SLOT_BYTES {
             return Err(format!(
-                "this copy of the Raft log's sync record has {} bytes instead of \
-                                {SLOT_BYTES}",
+                "this copy of the Raft log's sync record has {} bytes instead of {SLOT_BYTES}",
                 slot.len()
             ));
         }

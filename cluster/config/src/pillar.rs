@@ -202,8 +202,7 @@ impl TryFrom<Map> for ExtPillar {
         let mut keys = entry.into_iter();
         let (Some((name, arguments)), None) = (keys.next(), keys.next()) else {
             return Err(
-                "each entry of `ext_pillar` must have exactly one key, as in `- cmd_json: \
-                        COMMAND`"
+                "each entry of `ext_pillar` must have exactly one key, as in `- cmd_json: COMMAND`"
                     .into(),
             );
         };
@@ -221,8 +220,8 @@ impl TryFrom<Map> for ExtPillar {
             ("vault", path) => serde_json::from_value(path).map(ExtPillarSource::Vault),
             ("git", _) => {
                 return Err(
-                    "`git` is not supported in `ext_pillar`; list these remotes under the \
-                            key `git_pillar` instead"
+                    "`git` is not supported in `ext_pillar`; list these remotes under the key \
+                     `git_pillar` instead"
                         .into(),
                 );
             }

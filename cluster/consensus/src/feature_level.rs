@@ -40,7 +40,8 @@ pub async fn run_level_upgrades(consensus: Consensus) {
                 "raised the cluster's feature level, because every voter now supports the new one"
             ),
             Err(error) => {
-                tracing::debug!(%error, level, "cannot raise the cluster's feature level yet; retrying")
+                tracing::debug!(%error, level, "cannot raise the cluster's feature level yet; \
+                                                retrying")
             }
         }
     }

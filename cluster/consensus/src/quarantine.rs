@@ -81,8 +81,7 @@ impl Quarantine {
             master: MasterId(0),
             name: String::new(),
             cause: format!(
-                "its quarantine marker {QUARANTINE_FILE} exists but cannot be read: \
-                            {error}"
+                "its quarantine marker {QUARANTINE_FILE} exists but cannot be read: {error}"
             ),
             since: LogicalTime::ZERO,
         };

@@ -338,8 +338,10 @@ fn log_level_change(before: Option<SpaceLevel>, disk: &DiskSpace) {
             "there is enough free disk space again; writes are accepted"
         );
     } else {
-        tracing::warn!(level = level.name(), reason = %disk, "disk space is running out, so some writes are refused; see \
-                                 runbook/disk-full.md in the documentation");
+        tracing::warn!(level = level.name(), reason = %disk, "disk space is running out, so some \
+                                                              writes are refused; see \
+                                                              runbook/disk-full.md in the \
+                                                              documentation");
     }
 }
 

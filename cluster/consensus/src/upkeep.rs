@@ -42,8 +42,8 @@ pub async fn run_space_reclamation(consensus: Consensus) {
         tokio::time::sleep(RECLAIM_INTERVAL).await;
         if let Err(error) = reclaim(&consensus).await {
             tracing::warn!(%error, "cannot reclaim unused disk space in the data directory; \
-                                 retrying, but if this repeats, check the disk and its free \
-                                 space");
+                                    retrying, but if this repeats, check the disk and its free \
+                                    space");
         }
     }
 }
@@ -68,8 +68,8 @@ async fn reclaim(consensus: &Consensus) -> Result<(), StoreError> {
         // Two snapshots are retained, so replacing both takes two rounds. If the tables have not
         // changed in between, the second round yields the same snapshot.
         if let Err(error) = consensus.group().snapshot().await {
-            tracing::debug!(%error, "cannot replace large old Raft snapshots with a smaller one yet; \
-                                 retrying");
+            tracing::debug!(%error, "cannot replace large old Raft snapshots with a smaller one \
+                                     yet; retrying");
         }
     }
 

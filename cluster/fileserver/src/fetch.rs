@@ -206,8 +206,8 @@ impl Fetcher {
             let examples: Vec<String> =
                 missing.iter().take(NAMED_MAX).map(ObjectId::short).collect();
             let cause = format!(
-                "no reachable master has revision {} of the {} tree; see \
-                         runbook/files-lag.md in the documentation",
+                "no reachable master has revision {} of the {} tree; see runbook/files-lag.md in \
+                 the documentation",
                 examples.join(" or "),
                 local.tree
             );
@@ -251,7 +251,7 @@ impl Fetcher {
                     Ok(FilesReply::Working) => {
                         return Err(
                             "timed out waiting for that master to prepare the download of file \
-                                revisions; the download is retried"
+                             revisions; the download is retried"
                                 .into(),
                         );
                     }

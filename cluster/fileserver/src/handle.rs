@@ -32,8 +32,8 @@ pub enum RevisionUnavailable {
     /// The replicated state lists the revision neither as a recent one nor as needed by an open
     /// job, so no master serves it.
     #[error(
-        "revision {0} is unknown or too old to be used; list the usable revisions with \
-             `saltern files log`"
+        "revision {0} is unknown or too old to be used; list the usable revisions with `saltern \
+         files log`"
     )]
     Unusable(ObjectId),
     /// This master does not have the revision yet, but another master may.

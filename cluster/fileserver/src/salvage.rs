@@ -191,8 +191,7 @@ impl fmt::Display for Losses {
                 }
                 None => writeln!(
                     f,
-                    "removed         {loss_text} and all earlier ones; push the files \
-                                 again"
+                    "removed         {loss_text} and all earlier ones; push the files again"
                 )?,
             }
         }

@@ -194,9 +194,10 @@ async fn verify_loop(local: &LocalTree) {
             Ok(()) => {}
             Err(RepositoryError::Corrupt(cause)) => recover_from_corruption(local, &cause).await,
             Err(error) => {
-                tracing::warn!(tree = %local.tree, %error, "cannot run the periodic integrity check of this master's git \
-                                 repository; retrying later, but if this repeats, check the disk \
-                                 of the data directory")
+                tracing::warn!(tree = %local.tree, %error, "cannot run the periodic integrity \
+                                                            check of this master's git repository; \
+                                                            retrying later, but if this repeats, \
+                                                            check the disk of the data directory")
             }
         }
 
@@ -255,8 +256,8 @@ async fn recover_from_corruption(local: &LocalTree, cause: &str) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 
-    tracing::warn!(tree = %local.tree, "removed this master's corrupt git repository; downloading it \
-                                 again from other masters, no action is needed");
+    tracing::warn!(tree = %local.tree, "removed this master's corrupt git repository; downloading \
+                                        it again from other masters, no action is needed");
     local.state.send_modify(|state| {
         state.held.clear();
         state.corrupt = None;

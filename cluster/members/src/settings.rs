@@ -95,8 +95,8 @@ pub fn plan_change(
     match name {
         // `timing` is the set of Raft timeouts in effect. It is derived from `profile`.
         "timing" => {
-            let reason = "`timing` cannot be set directly; run `saltern config set profile` with auto, \
-                 lan, metro or geo";
+            let reason = "`timing` cannot be set directly; run `saltern config set profile` with \
+                          auto, lan, metro or geo";
             return Err(InvalidSetting::Unsuitable(reason.into()));
         }
 

@@ -66,8 +66,9 @@ pub async fn run(
             Err(error) if !was_failing => {
                 let (AuditDestination::File(path) | AuditDestination::Syslog(path)) = &destination;
                 let error = explain_write_error(path.parent().unwrap_or(path), error);
-                tracing::error!(?destination, %error, "cannot copy the audit log to audit_file or audit_syslog; \
-                                 retrying, check the destination if this persists")
+                tracing::error!(?destination, %error, "cannot copy the audit log to audit_file or \
+                                                       audit_syslog; retrying, check the \
+                                                       destination if this persists")
             }
             Ok(_) if was_failing => {
                 tracing::info!(?destination, "copying the audit log works again")

@@ -228,7 +228,8 @@ async fn tick_periodically(consensus: Consensus) {
             && (due || is_overdue(&consensus))
             && let Err(error) = consensus.propose(ProposeRequest::control(Command::Tick)).await
         {
-            tracing::debug!(%error, "cannot commit the periodic update of the cluster's clock; retrying");
+            tracing::debug!(%error, "cannot commit the periodic update of the cluster's clock; \
+                                     retrying");
         }
     }
 }

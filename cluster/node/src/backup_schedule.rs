@@ -48,7 +48,7 @@ const INCOMPLETE_MARKER: &str = "-lacks-";
 
 /// The status message for a backup that lacks the files of an environment.
 const INCOMPLETE_MESSAGE: &str = "the backup is incomplete, because the files of an environment \
-                                 are lost or corrupt; run `saltern doctor`";
+                                  are lost or corrupt; run `saltern doctor`";
 
 /// The reason why a scheduled backup failed.
 #[derive(Debug, thiserror::Error)]
@@ -58,8 +58,7 @@ enum BackupError {
     #[error(transparent)]
     Archive(#[from] ArchiveWriteError),
     #[error(
-        "cannot confirm that this master's data is up to date: {0}; check `saltern cluster \
-             status`"
+        "cannot confirm that this master's data is up to date: {0}; check `saltern cluster status`"
     )]
     Stale(saltern_consensus::handle::ProposeError),
     #[error("{0}")]

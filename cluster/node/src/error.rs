@@ -29,8 +29,8 @@ pub enum StartError {
     Refused(String),
     /// The master list in the tables is not valid.
     #[error(
-        "the stored master list is invalid: {0}; verify the data directory with \
-             `saltern-master check`"
+        "the stored master list is invalid: {0}; verify the data directory with `saltern-master \
+         check`"
     )]
     MasterList(String),
 }

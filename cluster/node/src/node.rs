@@ -465,8 +465,8 @@ impl Node {
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!(
-                "some background tasks did not stop in time; shutting down anyway, no \
-                            action is needed"
+                "some background tasks did not stop in time; shutting down anyway, no action is \
+                 needed"
             );
         }
     }
@@ -688,8 +688,8 @@ impl MasterListFile {
             consensus.group().machine().disk_work().run(write).await.and_then(|written| written);
         if let Err(error) = written {
             tracing::warn!(%error, "cannot save the newest master list in the data directory, so \
-                                 this master may start with outdated addresses of the others; \
-                                 check the disk and its permissions");
+                                    this master may start with outdated addresses of the others; \
+                                    check the disk and its permissions");
         }
     }
 }
@@ -738,8 +738,8 @@ async fn follow_master_list(
             // The list is not newer than the known one.
             Ok(_) => {}
             Err(error) => {
-                tracing::error!(%error, "ignored an invalid master list in the cluster state and kept the \
-                                 previous one; run `saltern doctor`")
+                tracing::error!(%error, "ignored an invalid master list in the cluster state and \
+                                         kept the previous one; run `saltern doctor`")
             }
         }
 

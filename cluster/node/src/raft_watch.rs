@@ -26,8 +26,8 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
             if !stop.is_cancelled() {
                 tracing::error!(
                     cause,
-                    "Raft replication stopped, so this master is exiting; fix the \
-                                 cause and start it again"
+                    "Raft replication stopped, so this master is exiting; fix the cause and start \
+                     it again"
                 );
             }
             return;
@@ -55,9 +55,8 @@ pub(crate) async fn watch_core(consensus: Consensus, stop: CancellationToken) {
             }
             None if previous.is_some_and(|(fresh, ..)| fresh) && !quorum.fresh => {
                 tracing::warn!(
-                    "no quorum: this master cannot reach a majority of the voters, so \
-                                it refuses writes and reads may be stale; see \
-                                runbook/quorum-lost.md in the documentation"
+                    "no quorum: this master cannot reach a majority of the voters, so it refuses \
+                     writes and reads may be stale; see runbook/quorum-lost.md in the documentation"
                 );
             }
             None => {}

@@ -158,11 +158,10 @@ impl MeshService for MasterService {
         // list that removed its master.
         if !self.admits(from) && !matches!(request, Request::Rejoin(_)) {
             tracing::warn!(%from, "refused a request from a master that was removed from the \
-                                 cluster; stop that master if it is still running");
+                                   cluster; stop that master if it is still running");
             return self.removal_notice(from).unwrap_or_else(|| {
                 Response::Failed(
-                    "the request was refused because the sending master is not in the \
-                                 master list"
+                    "the request was refused because the sending master is not in the master list"
                         .into(),
                 )
             });

@@ -60,8 +60,8 @@ impl BridgePool {
         request: &Request<'_>,
     ) -> Result<Value, String> {
         if !self.config.enabled {
-            return Err("this function or module is not built in on masters; set \
-                                `salt_bridge: true` on all masters to run it with stock Salt"
+            return Err("this function or module is not built in on masters; set `salt_bridge: \
+                        true` on all masters to run it with stock Salt"
                 .into());
         }
 
@@ -131,8 +131,7 @@ impl Tree for NoFiles {
 
     fn list(&self, _: &str) -> io::Result<Vec<String>> {
         Err(io::Error::other(
-            "Python code on a master cannot read salt:// files; import the file \
-                              with Jinja instead",
+            "Python code on a master cannot read salt:// files; import the file with Jinja instead",
         ))
     }
 }

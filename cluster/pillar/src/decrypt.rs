@@ -50,7 +50,7 @@ impl Decrypter {
         let plain = plain.map_err(|cause| {
             format!(
                 "cannot decrypt a pillar value: {cause}; check that every master has the \
-                     decryption key in {}",
+                 decryption key in {}",
                 self.keydir.display()
             )
         })?;

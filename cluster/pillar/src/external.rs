@@ -33,8 +33,8 @@ pub(crate) fn read(
         // A minion id contains no shell metacharacters, but a program may mistake it for an option.
         ExtPillarSource::Command(_) if id.starts_with('-') => {
             return Err(format!(
-                "cannot pass minion id {id} to the command, which would read it as \
-                                an option; use an id that does not begin with '-'"
+                "cannot pass minion id {id} to the command, which would read it as an option; use \
+                 an id that does not begin with '-'"
             ));
         }
 
@@ -117,8 +117,8 @@ fn download(host: &RenderHost, http: &Http) -> Result<Vec<u8>, String> {
     match host.wait_for(|programs| programs.get(&options))? {
         (200, body) => Ok(body),
         (status, _) => Err(format!(
-            "the server responded with HTTP status {status} instead of 200; check the \
-                         URL and credentials of this ext_pillar source"
+            "the server responded with HTTP status {status} instead of 200; check the URL and \
+             credentials of this ext_pillar source"
         )),
     }
 }
@@ -144,8 +144,8 @@ fn fill_placeholders(
             value.filter(|value| !value.trim_matches('.').is_empty() && !value.contains('/'));
         let value = value.ok_or_else(|| {
             format!(
-                "cannot fill in the placeholder {open}{name}{close}: its value is missing, \
-                     empty, only dots, or contains '/'"
+                "cannot fill in the placeholder {open}{name}{close}: its value is missing, empty, \
+                 only dots, or contains '/'"
             )
         })?;
         filled.push_str(before);

@@ -116,8 +116,7 @@ impl Pillars {
             // found an error.
             Err(RenderError::Broken { cause, place: Some(place), .. }) if place == path => {
                 Ok(Some(format!(
-                    "{cause}; to skip the syntax check of this file, add it to \
-                                 sls_check_ignore"
+                    "{cause}; to skip the syntax check of this file, add it to sls_check_ignore"
                 )))
             }
             Err(RenderError::Broken { place: Some(place), .. }) if confidential => {

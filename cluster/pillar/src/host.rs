@@ -217,8 +217,8 @@ impl RenderHost {
             .find(|name| !["cmd", "python_shell", "stdin"].contains(&name.as_str()))
         {
             return Err(format!(
-                "the argument {other} is not supported for commands in pillar \
-                                templates; use only cmd, python_shell and stdin"
+                "the argument {other} is not supported for commands in pillar templates; use only \
+                 cmd, python_shell and stdin"
             ));
         }
 
@@ -271,12 +271,11 @@ impl RenderHost {
                      masters; remove the call, or move it to a state template"
                     .into())
             }
-            _ if !self.master.config.host_access => {
-                Err("pillar templates are not allowed to access the master's host; \
-                                 use ext_pillar, or set `pillar_host_access: true` on all \
-                                 masters"
-                    .into())
-            }
+            _ if !self.master.config.host_access => Err(
+                "pillar templates are not allowed to access the master's host; use ext_pillar, or \
+                 set `pillar_host_access: true` on all masters"
+                    .into(),
+            ),
             "file.file_exists" => Ok(path()?.is_file().into()),
             "file.directory_exists" => Ok(path()?.is_dir().into()),
             "file.read" => {

@@ -113,8 +113,7 @@ impl Rendering {
         let labels = master.tables().labels(&minion)?;
         if !has_reported_grains(&grains) {
             return Err(RenderError::Later(format!(
-                "minion {minion} has not reported its grains yet; try again once \
-                                 it has connected"
+                "minion {minion} has not reported its grains yet; try again once it has connected"
             )));
         }
 

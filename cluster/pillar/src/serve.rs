@@ -52,7 +52,8 @@ impl Pillars {
 
         part.map_err(|error| match &error {
             RenderError::Later(cause) => {
-                tracing::debug!(%minion, cause, "cannot render a minion's pillar yet; the minion will retry");
+                tracing::debug!(%minion, cause, "cannot render a minion's pillar yet; the minion \
+                                                 will retry");
                 CallError::Busy { retry_after_ms: RETRY_AFTER_MS }
             }
             RenderError::Broken { .. } => {

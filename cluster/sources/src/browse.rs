@@ -131,8 +131,8 @@ impl Browser<'_> {
             });
 
             if let Err(failure) = copied.await {
-                tracing::warn!(%failure, "a client's download of a file was interrupted; the client must \
-                                 request the file again");
+                tracing::warn!(%failure, "a client's download of a file was interrupted; the \
+                                          client must request the file again");
             }
             drop(slot);
         };
@@ -210,8 +210,8 @@ impl Browser<'_> {
         ApiError::new(
             ApiErrorCode::NotFound,
             format!(
-                "{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see \
-                     what exists"
+                "{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see what \
+                 exists"
             ),
         )
     }

@@ -145,8 +145,8 @@ impl Candidate {
             });
             let warn = |(path, _)| {
                 format!(
-                    "{path} is not served, because a source with higher priority has a file \
-                         with the same path; list the sources with `saltern files environments`"
+                    "{path} is not served, because a source with higher priority has a file with \
+                     the same path; list the sources with `saltern files environments`"
                 )
             };
             warnings.extend(hidden.take(FINDINGS_MAX).map(warn));

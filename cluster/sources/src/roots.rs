@@ -187,8 +187,8 @@ impl RootsWatcher {
             scans = next;
         }
         Err(invalid(
-            "cannot publish the directories because their files keep changing; exclude \
-                     logs and similar files with file_ignore_glob",
+            "cannot publish the directories because their files keep changing; exclude logs and \
+             similar files with file_ignore_glob",
         ))
     }
 
@@ -290,8 +290,8 @@ impl RootsWatcher {
 /// Builds the error for a watched directory that has become empty.
 fn emptied(what: &str) -> ApiError {
     invalid(format!(
-        "{what} is empty, so the previous files are still served; restore the files, \
-                     or create a file such as .keep to publish an empty directory"
+        "{what} is empty, so the previous files are still served; restore the files, or create a \
+         file such as .keep to publish an empty directory"
     ))
 }
 

@@ -181,7 +181,8 @@ mod tests {
             (
                 CheckVerdict::Corrupt,
                 65,
-                "NOT intact; to replace its data from the other masters, run: saltern-master rejoin",
+                "NOT intact; to replace its data from the other masters, run: saltern-master \
+                 rejoin",
             ),
             (CheckVerdict::Newer, 78, "a newer version of Saltern; install that version"),
             (CheckVerdict::Unreadable, 65, "NOT intact"),

@@ -28,8 +28,8 @@ pub enum DataDirLockError {
     },
     /// The directory cannot be opened or locked.
     #[error(
-        "cannot lock the data directory {dir}: {source}; check that it exists and that this \
-             user can read and write it"
+        "cannot lock the data directory {dir}: {source}; check that it exists and that this user \
+         can read and write it"
     )]
     Directory {
         /// The data directory.

@@ -83,9 +83,9 @@ pub struct Arguments {
 enum MasterCommand {
     /// Create a new cluster with this machine as its first master, and write its root key
     #[command(
-        after_help = "The root key is encrypted with a passphrase. You need both to restore \
-                            a backup or to recover from the loss of a majority of the masters.\n\n\
-                            Example:\n  saltern-master init --root-key /media/safe/saltern.root"
+        after_help = "The root key is encrypted with a passphrase. You need both to restore a \
+                      backup or to recover from the loss of a majority of the masters.\n\n\
+                      Example:\n  saltern-master init --root-key /media/safe/saltern.root"
     )]
     Init(root_key::NewRootKey),
     /// Join an existing cluster, with a token from `saltern cluster join-token` on one of its
@@ -117,13 +117,13 @@ enum MasterCommand {
     },
     /// Restore a backup into a new cluster, with this machine as its first master
     #[command(
-        after_help = "The backup comes from `saltern snapshot save` or from backup_dir, and \
-                            the root key from `saltern-master init`. Both are verified before \
-                            anything is written. Minions switch to the new cluster without \
-                            enrolling again, and unfinished jobs are cancelled. Restore on one \
-                            machine only, then join the other masters to it.\n\n\
-                            Example:\n  saltern-master restore saltern.backup --root-key \
-                            /media/safe/saltern.root"
+        after_help = "The backup comes from `saltern snapshot save` or from backup_dir, and the \
+                      root key from `saltern-master init`. Both are verified before anything is \
+                      written. Minions switch to the new cluster without enrolling again, and \
+                      unfinished jobs are cancelled. Restore on one machine only, then join the \
+                      other masters to it.\n\n\
+                      Example:\n  saltern-master restore saltern.backup --root-key \
+                      /media/safe/saltern.root"
     )]
     Restore(restore::RestoreArguments),
     /// Recover from the permanent loss of a majority of the masters
@@ -137,12 +137,11 @@ enum MasterCommand {
     RootKey(root_key::RootKeyCommand),
     /// Move this master's minions and leadership to other masters, then stop it
     #[command(
-        after_help = "Minions move gradually, over the time in the setting drain_spread_ms. \
-                            Their jobs keep running and report through another master. The master \
-                            stays drained after a restart, until you run `saltern-master \
-                            undrain`.\n\n\
-                            Examples:\n  saltern-master drain\n  saltern-master drain --stay \
-                            --timeout 120"
+        after_help = "Minions move gradually, over the time in the setting drain_spread_ms. Their \
+                      jobs keep running and report through another master. The master stays \
+                      drained after a restart, until you run `saltern-master undrain`.\n\n\
+                      Examples:\n  saltern-master drain\n  saltern-master drain --stay --timeout \
+                      120"
     )]
     Drain {
         /// Keep the master running, as a member without minions
@@ -167,8 +166,8 @@ enum MasterCommand {
     /// Verify the data directory of a stopped master without changing it
     #[command(
         after_help = "Exits with 0 if the data is intact, 65 if it is corrupt, and 75 if the \
-                            directory is in use.\n\n\
-                            Examples:\n  saltern-master check\n  saltern-master check -o json"
+                      directory is in use.\n\n\
+                      Examples:\n  saltern-master check\n  saltern-master check -o json"
     )]
     Check {
         /// Format of the report
@@ -196,7 +195,7 @@ enum MasterCliError {
     Owner { dir: String, source: std::io::Error },
     #[error(
         "no {0} was received on standard input; do not pass --inputs-on-stdin, which is for \
-             internal use"
+         internal use"
     )]
     NoInput(&'static str),
     #[error(transparent)]
@@ -248,8 +247,8 @@ enum MasterCliError {
     #[error(transparent)]
     Drain(#[from] drain::DrainError),
     #[error(
-        "cannot install signal handlers: {0}; check this master's limit on open files, then \
-             start it again"
+        "cannot install signal handlers: {0}; check this master's limit on open files, then start \
+         it again"
     )]
     Signals(std::io::Error),
     #[error(transparent)]
@@ -338,8 +337,8 @@ async fn run_as_owner(
         .await;
         return thawed.map(|()| 0).map_err(|error| {
             MasterCliError::Core(format!(
-                "cannot resume process {parent}, which a drill has frozen: \
-                                 {error}; run `kill -CONT {parent}`"
+                "cannot resume process {parent}, which a drill has frozen: {error}; run `kill \
+                 -CONT {parent}`"
             ))
         });
     }

@@ -59,8 +59,8 @@ fn copy_of_repositories(text: &str) -> Result<PathBuf, &'static str> {
     let path = PathBuf::from(text);
     let has_any = TreeKind::ALL.iter().any(|tree| path.join(format!("{tree}.git")).is_dir());
     has_any.then_some(path).ok_or(
-        "this directory contains neither files.git nor pillar.git; pass a \
-                                 copy of another master's `repositories` directory",
+        "this directory contains neither files.git nor pillar.git; pass a copy of another master's \
+         `repositories` directory",
     )
 }
 

@@ -267,7 +267,7 @@ fn combine(text: &str) -> Result<Share, String> {
 
         let part = parse_line().ok_or(
             "invalid part of the root key on standard input; pass only the lines that \
-                    `saltern-master root-key part` prints",
+             `saltern-master root-key part` prints",
         )?;
         if parts.iter().all(|(master, _)| *master != part.0) {
             parts.push(part);

@@ -112,8 +112,7 @@ pub async fn run(
     // faults on purpose, to rehearse an outage.
     let isolation = Isolation::start().map_err(|error| {
         MasterCliError::Core(format!(
-            "cannot start this master's worker threads: {error}; check its \
-                                 task and memory limits"
+            "cannot start this master's worker threads: {error}; check its task and memory limits"
         ))
     })?;
     let drill = Drill::new(Arc::new(SystemClock::new()));
@@ -210,8 +209,8 @@ pub async fn run(
         && StoreError::is_full_message(cause)
     {
         tracing::warn!(
-            "a write failed because the disk is full; this master is restarting and \
-                        will wait for free space (see runbook/disk-full.md in the documentation)"
+            "a write failed because the disk is full; this master is restarting and will wait for \
+             free space (see runbook/disk-full.md in the documentation)"
         );
         let error = full_disk::restart();
         tracing::error!(%error, "cannot restart this master after its disk filled up; free up \
@@ -367,12 +366,14 @@ async fn announce_quarantine(
             tracing::info!(told, "notified the other masters that this master is quarantined");
         }
         (Err(error), _) => {
-            tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
-                                 they will see it as unreachable, which needs no extra action")
+            tracing::warn!(%error, "cannot notify the other masters that this master is \
+                                    quarantined; they will see it as unreachable, which needs no \
+                                    extra action")
         }
         (_, Err(error)) => {
-            tracing::warn!(%error, "cannot notify the other masters that this master is quarantined; \
-                                 they will see it as unreachable, which needs no extra action")
+            tracing::warn!(%error, "cannot notify the other masters that this master is \
+                                    quarantined; they will see it as unreachable, which needs no \
+                                    extra action")
         }
     }
 

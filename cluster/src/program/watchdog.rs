@@ -52,8 +52,7 @@ pub(super) async fn notify_systemd(api: &Api, sessions: Option<Handle>) -> Infal
                 // A probed task has exited, so the master's `run` function is about to exit too.
                 tracing::debug!(
                     cause,
-                    "a monitored task has exited, so the systemd watchdog is not \
-                                 notified"
+                    "a monitored task has exited, so the systemd watchdog is not notified"
                 );
                 tokio::time::sleep(interval).await;
             }

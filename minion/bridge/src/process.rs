@@ -135,9 +135,8 @@ impl PythonProcess {
 
         Err(match reason {
             AbortReason::Exited => format!(
-                "the Salt bridge's Python process exited without responding \
-                                 ({status}); check whether the Salt module crashed or ran out of \
-                                 memory"
+                "the Salt bridge's Python process exited without responding ({status}); check \
+                 whether the Salt module crashed or ran out of memory"
             ),
             AbortReason::TimedOut => format!(
                 "the Salt bridge's Python process timed out after {} s and was killed; raise \
@@ -150,14 +149,12 @@ impl PythonProcess {
                 self.memory_mib
             ),
             AbortReason::Stopped => {
-                "the Salt bridge's Python process was killed because the run was \
-                                 stopped"
-                    .into()
+                "the Salt bridge's Python process was killed because the run was stopped".into()
             }
             AbortReason::Malformed => {
                 format!(
-                    "the response of the Salt bridge's Python process is malformed or exceeds \
-                         the limit of {} MiB; check what the Salt module returns",
+                    "the response of the Salt bridge's Python process is malformed or exceeds the \
+                     limit of {} MiB; check what the Salt module returns",
                     LINE_BYTES_MAX >> 20
                 )
             }

@@ -74,8 +74,7 @@ impl Args {
             let target = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
             if target.insert(key.clone(), value.clone()).is_some() {
                 return Err(ArgumentError(format!(
-                    "argument {key} was passed twice; pass it either by position or \
-                                 by name"
+                    "argument {key} was passed twice; pass it either by position or by name"
                 )));
             }
         }
@@ -147,8 +146,7 @@ impl Args {
     pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
         let invalid = |text: &str| {
             ArgumentError(format!(
-                "argument {name} must be an integer in the supported range, not \
-                                 {text}"
+                "argument {name} must be an integer in the supported range, not {text}"
             ))
         };
         self.text(name)?.map(|text| text.trim().parse().map_err(|_| invalid(&text))).transpose()
@@ -254,8 +252,7 @@ impl Args {
         let mut given = names.iter().copied().filter(|name| self.non_empty(name).is_some());
         match (given.next(), given.next()) {
             (Some(one), Some(other)) => Err(ArgumentError(format!(
-                "arguments {one} and {other} cannot be used together; remove one \
-                                 of them"
+                "arguments {one} and {other} cannot be used together; remove one of them"
             ))),
             (one, _) => Ok(one),
         }

@@ -35,8 +35,7 @@ pub fn checked_word(what: &str, text: &str, extra_chars: &str) -> Result<String,
 pub fn checked_line(what: &str, text: &str) -> Result<String, ArgumentError> {
     if text.contains(['\n', '\r', '\0']) {
         return Err(ArgumentError(format!(
-            "{what} must be a single line; remove its line breaks and NUL \
-                                 characters"
+            "{what} must be a single line; remove its line breaks and NUL characters"
         )));
     }
     Ok(text.to_owned())

@@ -64,8 +64,7 @@ fn percent(host: &Host, args: &Args) -> FunctionResult {
     let Some(mount) = args.text("args")? else { return Ok(all.into()) };
     let unknown = || {
         FunctionError::Failed(format!(
-            "{mount} is not a mount point; run disk.usage to list the mount \
-                                 points"
+            "{mount} is not a mount point; run disk.usage to list the mount points"
         ))
     };
     Ok(all.get(&mount).ok_or_else(unknown)?.clone().into())

@@ -22,8 +22,8 @@ pub fn interfaces() -> Vec<Interface> {
         Ok(networks) => networks,
         Err(error) => {
             tracing::warn!(%error, "cannot read the network interfaces; reporting none, so network \
-                                 grains and functions show no addresses; check whether a sandbox \
-                                 restricts the minion");
+                                    grains and functions show no addresses; check whether a \
+                                    sandbox restricts the minion");
             return Vec::new();
         }
     };

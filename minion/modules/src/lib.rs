@@ -206,8 +206,8 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
             });
             work.await.map_err(|error| {
                 FunctionError::Failed(format!(
-                    "{name} stopped with an internal error: {error}; this is a bug, \
-                                 please report it"
+                    "{name} stopped with an internal error: {error}; this is a bug, please report \
+                     it"
                 ))
             })?
         }

@@ -105,9 +105,7 @@ fn matching_pids(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     let full = args.flag("full", false)?;
     if pattern.is_empty() {
         return Err(ArgumentError(
-            "an empty pattern would match every process; specify part of a \
-                                 process name"
-                .into(),
+            "an empty pattern would match every process; specify part of a process name".into(),
         )
         .into());
     }

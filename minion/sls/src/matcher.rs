@@ -142,8 +142,8 @@ impl Matcher<'_> {
             }
             _ => {
                 return Err(format!(
-                    "the matcher '{kind}' is not supported; see reference/targets.md \
-                                 in the documentation"
+                    "the matcher '{kind}' is not supported; see reference/targets.md in the \
+                     documentation"
                 ));
             }
         })
@@ -182,8 +182,8 @@ impl Matcher<'_> {
     ) -> Result<bool, String> {
         if depth > DEPTH_MAX {
             return Err(format!(
-                "brackets and node groups exceed the nesting limit of {DEPTH_MAX}; \
-                                check for a node group that refers to itself"
+                "brackets and node groups exceed the nesting limit of {DEPTH_MAX}; check for a \
+                 node group that refers to itself"
             ));
         }
 

@@ -119,8 +119,7 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         only.filter(|only| !renderer.tree().environments().iter().any(|known| known == only))
     {
         return Err(SourceLocation::default().error(format!(
-            "pillar environment '{unknown}' not found; check pillarenv and \
-                            pillar_roots"
+            "pillar environment '{unknown}' not found; check pillarenv and pillar_roots"
         )));
     }
 

@@ -142,8 +142,8 @@ fn merge_tops(
                 }
                 if targets.kind() != ValueKind::Map {
                     return Err(document.locate(&[&environment]).error(
-                        "an environment in a top file must be a mapping from targets to \
-                                lists of SLS names",
+                        "an environment in a top file must be a mapping from targets to lists of \
+                         SLS names",
                     ));
                 }
 

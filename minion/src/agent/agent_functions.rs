@@ -165,8 +165,9 @@ async fn evaluate_all(
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
             Err(FunctionError::Failed(cause) | FunctionError::Arguments(ArgumentError(cause))) => {
-                tracing::warn!(function = %entry.name, cause, "mine function failed, so the mine keeps its previous value; \
-                                 check its entry in mine_functions");
+                tracing::warn!(function = %entry.name, cause, "mine function failed, so the mine \
+                                                               keeps its previous value; check its \
+                                                               entry in mine_functions");
                 failures.push(format!("{}: {cause}", entry.name));
             }
         }
@@ -204,9 +205,7 @@ async fn mine_send(
     let Invocation { function, arguments, keywords } =
         call.mine_send_inner_call().ok_or_else(|| {
             ArgumentError(
-                "mine_function must be the name of a function, such as \
-                                 network.ip_addrs"
-                    .into(),
+                "mine_function must be the name of a function, such as network.ip_addrs".into(),
             )
         })?;
     let readers =
@@ -364,8 +363,7 @@ async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> Fu
     let key = args.required_text("key")?;
     if key.is_empty() || crate::grains::RESERVED_GRAINS.contains(&key.as_str()) {
         return Err(ArgumentError(format!(
-            "cannot set the grain {key:?}: the name is reserved or empty; \
-                                 choose another name"
+            "cannot set the grain {key:?}: the name is reserved or empty; choose another name"
         ))
         .into());
     }

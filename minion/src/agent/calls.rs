@@ -292,8 +292,8 @@ impl AgentCore {
                 }
                 outbox.load(jid).map(LoadedOutcome::Parts).unwrap_or_else(|error| {
                     tracing::error!(%jid, %error, "cannot read a job result from the data \
-                                 directory, so it was not \
-                                 sent to the master; check the disk");
+                                                   directory, so it was not sent to the master; \
+                                                   check the disk");
                     LoadedOutcome::Unreadable
                 })
             };
@@ -547,8 +547,8 @@ impl AgentCore {
             // An earlier claim may have been committed, so the minion must keep claiming until it
             // gets a verdict.
             CallPurpose::Claim(jid) => {
-                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; retrying, no \
-                                 action is needed unless this persists");
+                tracing::warn!(%jid, reason, "master rejected the request to start a batched job; \
+                                              retrying, no action is needed unless this persists");
                 self.delay_claims();
             }
             CallPurpose::Return(flight, charge) => {

@@ -330,9 +330,9 @@ async fn send_queued_messages(
                 Err(error @ saltern_pubsub::channel::SessionError::Large { .. }) => {
                     // The oversized message was not sent, but the session is still usable. The call
                     // in the message will time out.
-                    tracing::error!(%error, "dropped a message to the master because it exceeds the size \
-                                 limit; its request will time out, so make the function send less \
-                                 data");
+                    tracing::error!(%error, "dropped a message to the master because it exceeds \
+                                             the size limit; its request will time out, so make \
+                                             the function send less data");
                 }
                 Err(error) => return Some(error.to_string()),
             }

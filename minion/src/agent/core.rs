@@ -174,8 +174,8 @@ impl AgentCore {
             // configuration takes precedence.
             if let Err(error) = trust.handle_master_list(stored.ca, &stored.master_list) {
                 tracing::warn!(%error, "ignoring the saved master list, which cannot be verified; \
-                                 connecting to the configured masters instead, no action is \
-                                 needed if that succeeds");
+                                        connecting to the configured masters instead, no action is \
+                                        needed if that succeeds");
             }
         }
 
@@ -466,8 +466,9 @@ impl AgentCore {
     /// rate limit.
     pub(super) fn log_refusal(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
         if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
-            tracing::error!(reason, %cause, more, "cannot access job data, so jobs may be refused or their results \
-                                 delayed; check the minion's data directory");
+            tracing::error!(reason, %cause, more, "cannot access job data, so jobs may be refused \
+                                                   or their results delayed; check the minion's \
+                                                   data directory");
         }
     }
 
@@ -587,9 +588,9 @@ impl AgentCore {
         if let Some(routes) = self.candidates.take_changed_routes()
             && let Err(error) = self.dir.store_record(ROUTES_FILE, &routes)
         {
-            tracing::warn!(%error, "cannot save the addresses of masters, so they must be discovered \
-                                 again after a restart; check that the data directory is \
-                                 writable");
+            tracing::warn!(%error, "cannot save the addresses of masters, so they must be \
+                                    discovered again after a restart; check that the data \
+                                    directory is writable");
         }
 
         // Check on the jobs whose end the agent would not be notified of, such as those that it

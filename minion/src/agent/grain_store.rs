@@ -121,8 +121,8 @@ impl GrainStore {
         let len = grains_report_len(&merged);
         let stored = if len > FACTS_BYTES_MAX {
             Err(format!(
-                "cannot set the grain: the grains would total {len} bytes, which exceeds \
-                         the limit of {FACTS_BYTES_MAX}; remove or shorten some grains"
+                "cannot set the grain: the grains would total {len} bytes, which exceeds the limit \
+                 of {FACTS_BYTES_MAX}; remove or shorten some grains"
             ))
         } else {
             self.dir.store_grains(&assigned).map_err(|error| error.to_string())
@@ -163,8 +163,8 @@ impl GrainStore {
             self.handle_invalid(
                 self.digest,
                 &format!(
-                    "their size of {len} bytes exceeds the limit of {FACTS_BYTES_MAX}; \
-                          remove or shorten some grains"
+                    "their size of {len} bytes exceeds the limit of {FACTS_BYTES_MAX}; remove or \
+                     shorten some grains"
                 ),
             );
             return None;
@@ -184,8 +184,8 @@ impl GrainStore {
             && let Err(error) = self.dir.store_reported_facts(&self.reported)
         {
             tracing::warn!(%error, "cannot record in the data directory that the grains were \
-                                 reported; they will be sent again after a restart, which is \
-                                 harmless, but check that the directory is writable");
+                                    reported; they will be sent again after a restart, which is \
+                                    harmless, but check that the directory is writable");
         }
         if digest == self.digest {
             self.notify_waiters(&Ok(()));

@@ -111,8 +111,7 @@ impl AgentCore {
     pub(super) fn not_admitted_reason(&self, connection: &Connection) -> String {
         match self.rules.trust.listing_of(&connection.certificate) {
             MasterListing::Absent => {
-                "the master is not in this minion's master list and did not send \
-                                 a newer list"
+                "the master is not in this minion's master list and did not send a newer list"
                     .into()
             }
             MasterListing::FirstContact => "the master did not send the master list in time".into(),
@@ -270,8 +269,9 @@ impl AgentCore {
             }
             Ok(Some(newer)) => {
                 if let Err(error) = self.dir.store_master_list(&newer) {
-                    tracing::error!(%error, "cannot save the master list, so the minion will use an older \
-                                 list after a restart; check that the data directory is writable");
+                    tracing::error!(%error, "cannot save the master list, so the minion will use \
+                                             an older list after a restart; check that the data \
+                                             directory is writable");
                 }
                 if self.rules.trust.generation() != generation {
                     self.facts.handle_generation();
@@ -352,10 +352,9 @@ impl AgentCore {
                  {id}`, then run `saltern key accept {id}`"
             ),
             KeyStatus::Rejected => {
-                tracing::error!(%fingerprint, "the key of {id} is rejected, so this minion gets \
-                                 no jobs; if \
-                                 that is a mistake, run `saltern key accept --include-decided \
-                                 {id}`")
+                tracing::error!(%fingerprint, "the key of {id} is rejected, so this minion gets no \
+                                               jobs; if that is a mistake, run `saltern key accept \
+                                               --include-decided {id}`")
             }
             KeyStatus::Denied => {
                 tracing::error!(

@@ -121,9 +121,10 @@ impl AgentCore {
             Ok(0) => {}
             // The next poll checks whether they are gone.
             Ok(count) => {
-                tracing::warn!(%jid, count, "killed the remaining processes of a job whose supervising \
-                                 process died; the job is reported as interrupted, so check the \
-                                 host before you run it again");
+                tracing::warn!(%jid, count, "killed the remaining processes of a job whose \
+                                             supervising process died; the job is reported as \
+                                             interrupted, so check the host before you run it \
+                                             again");
                 return;
             }
             Err(error) => {
@@ -145,8 +146,7 @@ impl AgentCore {
         };
 
         tracing::warn!(%jid, function, "job was interrupted by a crash and will not be restarted; \
-                                 check \
-                                 the host before you run it again");
+                                        check the host before you run it again");
         self.store_outcome(jid, interrupted_outcome(&function));
     }
 
@@ -199,8 +199,8 @@ impl AgentCore {
                     self.outbox.set_aside(*jid)?;
                 }
                 tracing::error!(%jid, reason, "masters rejected a job result; it is kept as an \
-                                 .aside file in \
-                                 the data directory and is not sent again");
+                                               .aside file in the data directory and is not sent \
+                                               again");
             }
         }
 
@@ -211,8 +211,9 @@ impl AgentCore {
         if matches!(self.rules.ledger().get(jid), Some(LedgerStatus::Settled { .. }))
             && let Err(error) = self.dir.remove_job_markers(jid)
         {
-            tracing::warn!(%jid, %error, "cannot remove the marker files of a finished job, which does not \
-                                 affect its result; check that the data directory is writable");
+            tracing::warn!(%jid, %error, "cannot remove the marker files of a finished job, which \
+                                          does not affect its result; check that the data \
+                                          directory is writable");
         }
 
         Ok(())
@@ -233,12 +234,11 @@ fn log_verdict(jid: JobId, verdict: ReturnVerdict) {
         }
         ReturnVerdict::Conflict => {
             tracing::error!(%jid, "masters already have a different result of this job from this \
-                                 minion; check whether another host uses this minion's key")
+                                   minion; check whether another host uses this minion's key")
         }
         ReturnVerdict::Orphan | ReturnVerdict::Untargeted => {
             tracing::warn!(%jid, ?verdict, "masters stored a result for a job that is unknown or \
-                                 did not \
-                                 target this minion; no action is needed");
+                                            did not target this minion; no action is needed");
         }
     }
 }

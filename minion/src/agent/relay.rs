@@ -68,8 +68,8 @@ impl RelayQueue {
             ));
         } else if self.0.len() >= WAITING_MAX {
             relayed.answer(Err(
-                "too many requests are waiting for a master; check that the minion \
-                                is connected, then try again"
+                "too many requests are waiting for a master; check that the minion is connected, \
+                 then try again"
                     .into(),
             ));
         } else {
@@ -103,8 +103,8 @@ impl RelayQueue {
         for relayed in std::mem::take(&mut self.0) {
             if now >= relayed.deadline {
                 relayed.answer(Err(
-                    "timed out waiting for a master to respond; check that the minion \
-                                 is connected and its key is accepted"
+                    "timed out waiting for a master to respond; check that the minion is connected \
+                     and its key is accepted"
                         .into(),
                 ));
             } else {

@@ -156,8 +156,7 @@ pub(super) async fn run(
 
     tracing::info!(
         running = agent.core.running.len(),
-        "minion stopped; jobs that were running continue in their own \
-                                 processes"
+        "minion stopped; jobs that were running continue in their own processes"
     );
 }
 
@@ -377,8 +376,9 @@ impl AgentLoop {
                 self.core.candidates.handle_slot(&address, slot, now, random);
             }
             Err(DialError::Failed(error)) => {
-                tracing::warn!(master = %address, %error, "cannot connect to master; retrying (if this persists, check the \
-                                 network and that the master is running)");
+                tracing::warn!(master = %address, %error, "cannot connect to master; retrying (if \
+                                                           this persists, check the network and \
+                                                           that the master is running)");
                 let session_age = Duration::ZERO;
                 self.record_failure(&address, session_age, now);
             }

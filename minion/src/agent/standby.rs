@@ -516,13 +516,10 @@ impl AgentLoop {
 
                 // The remaining messages are protocol errors on an idle standby session.
                 ToMinion::Keepalive(_) => ConnectionAction::Leave(
-                    "protocol error: the master sent a keepalive on the standby \
-                                 connection"
-                        .into(),
+                    "protocol error: the master sent a keepalive on the standby connection".into(),
                 ),
                 ToMinion::Credit { .. } => ConnectionAction::Leave(
-                    "protocol error: the master requested job results on the standby \
-                                 connection"
+                    "protocol error: the master requested job results on the standby connection"
                         .into(),
                 ),
                 message @ (ToMinion::Grant(_)

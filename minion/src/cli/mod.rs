@@ -81,18 +81,19 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Connect to the masters and run jobs until stopped (the default command)
-    #[command(after_help = "Examples:\n  \
-        saltern-minion run --config /etc/saltern/minion.yaml\n  \
-        saltern-minion run --master m1.example.org,m2.example.org --ca-fingerprint FINGERPRINT")]
+    #[command(after_help = "Examples:\n  saltern-minion run --config /etc/saltern/minion.yaml\n  \
+                            saltern-minion run --master m1.example.org,m2.example.org \
+                            --ca-fingerprint FINGERPRINT")]
     Run {
         #[command(flatten)]
         settings: SettingsArgs,
     },
     /// Run one function on this host and print its result, without creating a job
-    #[command(after_help = "Examples:\n  \
-        saltern-minion call grains.item os\n  \
-        saltern-minion call --output json pillar.items\n  \
-        saltern-minion call --file-root ./salt state.apply nginx test=True")]
+    #[command(
+        after_help = "Examples:\n  saltern-minion call grains.item os\n  saltern-minion call \
+                      --output json pillar.items\n  saltern-minion call --file-root ./salt \
+                      state.apply nginx test=True"
+    )]
     Call(call::CallArgs),
     /// Assess or test a state tree (used internally by `saltern assess` and `saltern state test`)
     #[command(hide = true)]

@@ -238,10 +238,7 @@ fn read_minion_grains(path: &Path, host_grains: &Map) -> Result<Map, String> {
 
     let merge_grains = |(id, grains): (&String, &Value)| {
         let grains = grains.as_object().ok_or_else(|| {
-            format!(
-                "the entry of minion '{id}' is not a mapping of grains; fix or \
-                                 remove it"
-            )
+            format!("the entry of minion '{id}' is not a mapping of grains; fix or remove it")
         })?;
         Ok((
             id.clone(),

@@ -15,8 +15,8 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
             Err((
                 key,
                 format!(
-                    "{value} is too low for the Salt bridge's Python process; use at \
-                               least {minimum}"
+                    "{value} is too low for the Salt bridge's Python process; use at least \
+                     {minimum}"
                 ),
             ))
         } else {

@@ -38,8 +38,8 @@ impl StartupSettings {
         let malformed_token = || {
             (
                 "enrolment_token",
-                "expected sle_ followed by 64 hexadecimal digits; copy the \
-                                 complete token that `saltern enrolment token` printed"
+                "expected sle_ followed by 64 hexadecimal digits; copy the complete token that \
+                 `saltern enrolment token` printed"
                     .to_owned(),
             )
         };
@@ -58,7 +58,7 @@ impl StartupSettings {
                     "startup_states",
                     format!(
                         "{other:?} is unknown or incomplete; use highstate, sls together with \
-                             sls_list, or top together with top_file"
+                         sls_list, or top together with top_file"
                     ),
                 ));
             }

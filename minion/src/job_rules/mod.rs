@@ -85,21 +85,20 @@ pub enum IgnoreReason {
     ForOthers,
     /// The deadline for accepting the job has passed.
     #[error(
-        "the job expired before this minion received it, so it did not run here; submit it \
-             again if it is still needed"
+        "the job expired before this minion received it, so it did not run here; submit it again \
+         if it is still needed"
     )]
     Expired,
     /// The job was offered to this minion before.
     #[error(
-        "this minion has already received the job, so it ignores the duplicate; no action is \
-             needed"
+        "this minion has already received the job, so it ignores the duplicate; no action is needed"
     )]
     AlreadyOffered,
     /// The job is older than the journal's records, so the minion cannot tell whether it already
     /// ran.
     #[error(
         "the job is too old for this minion to know whether it has already run it, so it is \
-             skipped; submit it again if it is still needed"
+         skipped; submit it again if it is still needed"
     )]
     TooOld,
     /// The job journal was damaged, so it is unknown which jobs have run. Only jobs created after
@@ -360,8 +359,8 @@ impl Rules {
                     *jid,
                     *expires,
                     format!(
-                        "cannot record the job in the minion's data directory: {cause}; \
-                                 check the directory's free space and permissions"
+                        "cannot record the job in the minion's data directory: {cause}; check the \
+                         directory's free space and permissions"
                     ),
                 ),
                 Entry::Refused { jid, expires, reason } => (*jid, *expires, reason.clone()),

@@ -76,8 +76,8 @@ impl KnownSecrets {
         if self.len() > self.saved_count.load(Ordering::Relaxed) {
             self.save().map_err(|error| {
                 format!(
-                    "Cannot save the secrets in the minion's data directory, which is needed \
-                         to mask them in later jobs: {error}"
+                    "Cannot save the secrets in the minion's data directory, which is needed to \
+                     mask them in later jobs: {error}"
                 )
             })?;
             self.saved_count.store(self.len(), Ordering::Relaxed);

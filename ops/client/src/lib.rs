@@ -385,8 +385,7 @@ impl Client {
             failure: ApiError::new(
                 ApiErrorCode::Invalid,
                 format!(
-                    "cannot encode the request as JSON: {error}; this is a bug, please report \
-                         it"
+                    "cannot encode the request as JSON: {error}; this is a bug, please report it"
                 ),
             ),
         })?;

@@ -36,14 +36,13 @@ pub enum ServerError {
     PlainHttp(String),
     /// The path of the Unix socket is relative.
     #[error(
-        "invalid master address {0:?}: the socket's path must begin with '/'; use \
-             unix:///PATH"
+        "invalid master address {0:?}: the socket's path must begin with '/'; use unix:///PATH"
     )]
     Relative(String),
     /// A path, query or fragment follows the host and port.
     #[error(
         "invalid master address {0:?}: nothing is allowed after the port; use \
-             https://HOST:{API_PORT}"
+         https://HOST:{API_PORT}"
     )]
     TrailingPath(String),
     /// The host or port is invalid.

@@ -35,7 +35,7 @@ pub enum EventsError {
     /// An event is larger than [`EVENT_BYTES_MAX`].
     #[error(
         "an event from the master exceeds the limit of {EVENT_BYTES_MAX} bytes, so the event \
-             stream cannot be read any further"
+         stream cannot be read any further"
     )]
     Large,
 }

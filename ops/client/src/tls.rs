@@ -70,7 +70,7 @@ pub enum TrustError {
     /// The CA file cannot be read or has no usable certificate.
     #[error(
         "cannot use the CA file {path}: {cause}; specify a PEM file with the cluster's CA \
-             certificate"
+         certificate"
     )]
     File {
         /// The path of the file.

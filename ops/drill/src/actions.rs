@@ -193,8 +193,8 @@ impl StepExecutor {
                     Some(_) => format!("master {master_name} is running again"),
                     None => {
                         format!(
-                            "master {master_name} did not come back within {} s; check its \
-                                 service and its log",
+                            "master {master_name} did not come back within {} s; check its service \
+                             and its log",
                             COMEBACK_TIMEOUT.as_secs()
                         )
                     }
@@ -461,8 +461,8 @@ impl StepExecutor {
         let Some(minion) = self.revocable_minion.clone() else {
             // The operator did not pass `--sacrifice`.
             return Err(step_error(
-                "the scenario revokes a minion's key, but no minion was chosen; \
-                                 pass --sacrifice MINION"
+                "the scenario revokes a minion's key, but no minion was chosen; pass --sacrifice \
+                 MINION"
                     .into(),
             ));
         };
@@ -479,8 +479,8 @@ impl StepExecutor {
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
         let Some(key) = accepted else {
             return Err(step_error(format!(
-                "cannot revoke the key of minion {minion}: it is not accepted; \
-                                 pass an accepted minion to --sacrifice"
+                "cannot revoke the key of minion {minion}: it is not accepted; pass an accepted \
+                 minion to --sacrifice"
             )));
         };
 

@@ -235,8 +235,7 @@ async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
     let mut bytes = 0;
     loop {
         let chunk = tokio::time::timeout(STEP_TIMEOUT, reply.chunk()).await.map_err(|_| {
-            "the download of the backup timed out because the master stopped sending \
-                          data"
+            "the download of the backup timed out because the master stopped sending data"
                 .to_owned()
         })?;
         let Some(chunk) = chunk else { return Ok(bytes) };

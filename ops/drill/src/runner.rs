@@ -269,7 +269,8 @@ impl DrillRunner {
         context.record(Note::Phase { at_ms: context.elapsed_ms(), phase: Phase::Injection }).await;
         tokio::select! {
             () = executor.perform(&self.plan.steps) => {}
-            () = abort.cancelled() => context.remark("drill aborted; undoing all faults and changes").await,
+            () = abort.cancelled() => context.remark("drill aborted; undoing all faults and \
+                                                      changes").await,
         }
     }
 
@@ -307,8 +308,8 @@ impl DrillRunner {
         if tokio::time::timeout(LAST_JOBS_TIMEOUT, jobs).await.is_err() {
             context
                 .remark(
-                    "timed out waiting for the last test jobs to finish; checking the \
-                            results so far",
+                    "timed out waiting for the last test jobs to finish; checking the results so \
+                     far",
                 )
                 .await;
         }

@@ -152,13 +152,12 @@ async fn run_on_minion(
             Ok(returned.value.as_str().unwrap_or_default().to_owned())
         }
         Some(returned) => Err(format!(
-            "cannot read the minion's record of the drill's test jobs: the \
-                                 command failed with {}",
+            "cannot read the minion's record of the drill's test jobs: the command failed with {}",
             returned.value
         )),
         None => {
             Err("cannot read the minion's record of the drill's test jobs: the minion did not \
-                     return a result"
+                 return a result"
                 .into())
         }
     }

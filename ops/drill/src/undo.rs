@@ -133,8 +133,8 @@ async fn try_once(undo: &UndoStep, clients: &MasterClients) -> Result<(), Client
                     require_accepted(
                         &mut client,
                         fingerprint,
-                        "the minion's key could not be accepted again; check it with \
-                                 `saltern key list`",
+                        "the minion's key could not be accepted again; check it with `saltern key \
+                         list`",
                     )
                     .await
                 }

@@ -70,8 +70,8 @@ impl WriteProbe {
         let seen = tokio::time::timeout(WRITE_TIMEOUT, wait).await;
         let seen = seen.with_context(|| {
             format!(
-                "timed out after {WRITE_TIMEOUT:?} waiting for the cluster to \
-                                 acknowledge test writes"
+                "timed out after {WRITE_TIMEOUT:?} waiting for the cluster to acknowledge test \
+                 writes"
             )
         })?;
         seen.map(drop).context("the task that sends test writes stopped unexpectedly")

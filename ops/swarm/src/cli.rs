@@ -192,8 +192,8 @@ fn run(swarm_config: SwarmConfig, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
     let filter = EnvFilter::try_new(level).with_context(|| {
         format!(
-            "invalid --log-level {level:?}; use error, warn, info, debug, \
-                                 trace or a `tracing` filter"
+            "invalid --log-level {level:?}; use error, warn, info, debug, trace or a `tracing` \
+             filter"
         )
     })?;
     tracing_subscriber::fmt()

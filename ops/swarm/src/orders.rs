@@ -102,8 +102,7 @@ pub enum OrderError {
     Job(String),
     /// The line has more arguments than the order takes.
     #[error(
-        "unexpected argument {0:?}; see `saltern-swarm --help` for the commands and their \
-             arguments"
+        "unexpected argument {0:?}; see `saltern-swarm --help` for the commands and their arguments"
     )]
     ExtraArgument(String),
 }

@@ -306,8 +306,8 @@ async fn forward_worker_output(
                 }
             }
             Err(error) => {
-                tracing::error!(number, %error, "ignoring a line from a worker process that cannot be parsed; \
-                                 this is a bug, please report it")
+                tracing::error!(number, %error, "ignoring a line from a worker process that cannot \
+                                                 be parsed; this is a bug, please report it")
             }
         }
     }

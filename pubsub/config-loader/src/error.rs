@@ -17,8 +17,8 @@ pub enum ConfigLoadError {
 
     /// A file is too long to be a configuration file.
     #[error(
-        "{path} exceeds the limit of {limit} bytes for a configuration file; check that it is \
-             the right file"
+        "{path} exceeds the limit of {limit} bytes for a configuration file; check that it is the \
+         right file"
     )]
     TooLong {
         /// The file.
@@ -80,7 +80,7 @@ pub enum TextValueError {
     /// An attempt to set a list or mapping, which only a configuration file can do.
     #[error(
         "this key can only be set in a configuration file, because its value is a list or a \
-             mapping; move it there"
+         mapping; move it there"
     )]
     FileOnly,
 

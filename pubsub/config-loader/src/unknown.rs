@@ -60,8 +60,7 @@ const SALT_KEYS: &[(&str, &str)] = &[
     ),
     (
         "cluster_* syndic_* order_masters",
-        "remove it, and add masters to the cluster with `saltern-master \
-                                 join`",
+        "remove it, and add masters to the cluster with `saltern-master join`",
     ),
     (
         "include default_include",

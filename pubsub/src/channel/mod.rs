@@ -76,8 +76,8 @@ pub enum SessionError {
     /// The message exceeds the size limit of a session. If this happens on sending, nothing was
     /// sent.
     #[error(
-        "a message of {len} bytes in the session with {peer} exceeds the limit of {max} \
-             bytes, so it was not delivered"
+        "a message of {len} bytes in the session with {peer} exceeds the limit of {max} bytes, so \
+         it was not delivered"
     )]
     Large {
         /// The peer's address.

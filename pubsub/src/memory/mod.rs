@@ -199,10 +199,8 @@ fn check_message_size(
     if len <= max {
         return Ok(());
     }
-    let cause = format!(
-        "a message of {len} bytes exceeds the limit of {max} bytes, so it was not \
-                         sent"
-    );
+    let cause =
+        format!("a message of {len} bytes exceeds the limit of {max} bytes, so it was not sent");
     Err(saltern_wire::io::TransportError::Protocol { peer: peer.to_owned(), cause })
 }
 

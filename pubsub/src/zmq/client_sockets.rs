@@ -142,9 +142,9 @@ async fn receive_loop(
         match message {
             Ok(message) => close_guard.inboxes.deliver(&message.into_vec()),
             Err(error) => {
-                tracing::error!(%error, "cannot receive from an internal ZeroMQ socket; closing the \
-                                 connections to masters that use it and reconnecting, so no \
-                                 action is needed unless this repeats");
+                tracing::error!(%error, "cannot receive from an internal ZeroMQ socket; closing \
+                                         the connections to masters that use it and reconnecting, \
+                                         so no action is needed unless this repeats");
                 return;
             }
         }
@@ -167,8 +167,8 @@ impl DealerSendQueue {
             let _close_on_exit = mux_closed.drop_guard();
             while let Some(message) = waiting.recv().await {
                 if let Err(error) = socket.send(message).await {
-                    tracing::debug!(%error, "cannot send to the internal ZeroMQ session socket; closing its \
-                                 connections");
+                    tracing::debug!(%error, "cannot send to the internal ZeroMQ session socket; \
+                                             closing its connections");
                     return;
                 }
             }

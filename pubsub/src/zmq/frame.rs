@@ -57,8 +57,8 @@ pub enum FrameError {
     Ready(&'static str),
     /// The READY command names the wrong socket type for this connection.
     #[error(
-        "the peer is a ZeroMQ {found:?} socket, but {expected} was expected; check that it \
-             uses the right port"
+        "the peer is a ZeroMQ {found:?} socket, but {expected} was expected; check that it uses \
+         the right port"
     )]
     SocketType {
         /// The socket type that the peer announced.

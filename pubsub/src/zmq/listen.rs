@@ -81,7 +81,8 @@ impl SessionProxy {
             Ok(streams) => streams,
             Err(reason) => {
                 self.violation_log.record_disconnect(peer.ip(), self.port, &reason);
-                tracing::debug!(%peer, %reason, "rejected an incoming connection on the session port");
+                tracing::debug!(%peer, %reason, "rejected an incoming connection on the session \
+                                                 port");
                 return;
             }
         };
@@ -226,8 +227,8 @@ async fn route(
         let frames = match message {
             Ok(message) => message.into_vec(),
             Err(error) => {
-                tracing::error!(%error, "the internal ZeroMQ socket for minion sessions failed; restart \
-                                 this master");
+                tracing::error!(%error, "the internal ZeroMQ socket for minion sessions failed; \
+                                         restart this master");
                 return;
             }
         };

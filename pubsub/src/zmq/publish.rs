@@ -225,8 +225,8 @@ impl Drop for ZmqFanout {
             && thread.join().is_err()
         {
             tracing::error!(
-                "the thread that broadcasts jobs to minions panicked; this is a bug, \
-                             please report it"
+                "the thread that broadcasts jobs to minions panicked; this is a bug, please report \
+                 it"
             );
         }
     }
@@ -392,7 +392,7 @@ async fn publish_loop(
 
         if let Err(error) = sent {
             tracing::error!(%error, "the internal ZeroMQ socket that broadcasts jobs to minions \
-                                 failed; restart this master");
+                                     failed; restart this master");
             return;
         }
 

@@ -100,8 +100,8 @@ pub(super) enum DisconnectReason {
     #[error("the peer did not finish the handshake within {0} ms")]
     TimedOut(u128),
     #[error(
-        "the master closed this connection because too many connections are unauthenticated, \
-             and this was one of the oldest"
+        "the master closed this connection because too many connections are unauthenticated, and \
+         this was one of the oldest"
     )]
     TooManyUnauthenticated,
     #[error("the one-time subscription token is unknown or already used")]

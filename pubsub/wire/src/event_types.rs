@@ -197,8 +197,8 @@ pub const EVENT_TYPES: &[EventType] = &[
         description: "Minions moved to another master. One event lists at most 500 minions.",
         fields: &[(
             "minions",
-            "A list with the `id` of each minion, and the names of its old master (`from`) \
-                 and its new master (`to`).",
+            "A list with the `id` of each minion, and the names of its old master (`from`) and its \
+             new master (`to`).",
         )],
     },
     EventType {

@@ -183,8 +183,8 @@ pub struct ReturnPart {
 /// The error for a job result that exceeds the size limit and cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the job's return of {len} bytes exceeds the limit of {max} bytes; make the function \
-         return less data"
+    "the job's return of {len} bytes exceeds the limit of {max} bytes; make the function return \
+     less data"
 )]
 pub struct ReturnTooLarge {
     /// The encoded length of the result, in bytes.

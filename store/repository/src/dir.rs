@@ -391,8 +391,7 @@ impl Scanner<'_> {
                 return Ok(Some(Node::File(fingerprint)));
             }
             Ok(ExaminedEntry::Other) => self.notes.push(format!(
-                "{path} was skipped because it is neither a regular file nor a \
-                                 directory"
+                "{path} was skipped because it is neither a regular file nor a directory"
             )),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.notes.push(dangling_link_note(path))

@@ -130,7 +130,7 @@ pub enum RepositoryError {
     /// The data on disk is damaged.
     #[error(
         "this master's git repository is corrupt ({0}); use another master while this one \
-             downloads it again"
+         downloads it again"
     )]
     Corrupt(String),
     /// The input is invalid or exceeds a limit. The message names the file or limit, and the

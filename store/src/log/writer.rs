@@ -249,8 +249,7 @@ impl<E: LogEntry> Drop for Writer<E> {
         // thread cannot join itself, and exits on its own.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             tracing::error!(
-                "the thread that writes the Raft log panicked; this is a bug, please \
-                             report it"
+                "the thread that writes the Raft log panicked; this is a bug, please report it"
             );
         }
     }

@@ -84,8 +84,8 @@ pub(super) fn restart_slot_timeouts_after_stall(tx: &mut Transaction<'_>, before
 pub(super) fn check_policy(policy: &BatchPolicy) -> Result<(), CommandError> {
     if !policy.size.is_valid() {
         return Err(CommandError::Invalid(format!(
-            "invalid batch size {}; specify at least 1 minion, or a \
-                                 percentage above 0% and up to 100%",
+            "invalid batch size {}; specify at least 1 minion, or a percentage above 0% and up to \
+             100%",
             policy.size
         )));
     }

@@ -230,8 +230,7 @@ fn create_join_token(
 
     if master::token(&tx.overlay, secret_hash)?.is_some() {
         return Err(CommandError::Conflict(
-            "this join token already exists; create another with `saltern \
-                                 cluster join-token`"
+            "this join token already exists; create another with `saltern cluster join-token`"
                 .into(),
         )
         .into());
@@ -289,8 +288,7 @@ fn join(
     let secrets = meta::secrets(&tx.overlay)?;
     if secrets.wanted > secrets.epoch {
         return Err(refuse(
-            "the cluster encryption key is being rotated, which invalidates every \
-                           join token",
+            "the cluster encryption key is being rotated, which invalidates every join token",
         )
         .into());
     }

@@ -65,8 +65,8 @@ fn report(
         let name = report.function.as_str();
         if name.is_empty() || name.len() > FUNCTION_NAME_BYTES_MAX || name.contains('\0') {
             return Err(CommandError::Invalid(format!(
-                "invalid mine function name {name:?}; use 1 to \
-                                 {FUNCTION_NAME_BYTES_MAX} bytes without NUL characters"
+                "invalid mine function name {name:?}; use 1 to {FUNCTION_NAME_BYTES_MAX} bytes \
+                 without NUL characters"
             ))
             .into());
         }
@@ -136,8 +136,8 @@ fn require_accepted_minion(
     let name = tx.minion_id(ordinal).filter(|_| tx.index.accepted.contains(ordinal.0));
     name.ok_or_else(|| {
         CommandError::NotFound(format!(
-            "cannot store mine data: the minion with internal number \
-                                 {ordinal} no longer has an accepted key"
+            "cannot store mine data: the minion with internal number {ordinal} no longer has an \
+             accepted key"
         ))
     })
 }

@@ -133,8 +133,8 @@ fn too_large_reason(tx: &Transaction<'_>, bytes: u64) -> Option<String> {
     let max = tx.index.settings.return_bytes_max;
     let reason = || {
         format!(
-            "it has at least {bytes} bytes, which exceeds the limit of {max}; return less \
-                    data, or raise the setting return_bytes_max"
+            "it has at least {bytes} bytes, which exceeds the limit of {max}; return less data, or \
+             raise the setting return_bytes_max"
         )
     };
     (bytes > max).then(reason)

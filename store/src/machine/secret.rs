@@ -86,8 +86,8 @@ fn commit_to_next_secret(
     if drawn.secret_check.is_empty() || drawn.secret_check.len() > CHECK_BYTES_MAX {
         let len = drawn.secret_check.len();
         let cause = format!(
-            "invalid new cluster encryption key: its check value has {len} bytes instead \
-                     of 1 to {CHECK_BYTES_MAX}; this is a bug"
+            "invalid new cluster encryption key: its check value has {len} bytes instead of 1 to \
+             {CHECK_BYTES_MAX}; this is a bug"
         );
         return Err(CommandError::Invalid(cause).into());
     }
@@ -248,8 +248,8 @@ fn begin_sharing(
             .is_some_and(|commitment| commitment.matches_share(*dealer, &custody.holders, &sharing))
         {
             let cause = format!(
-                "cannot redistribute the CA key: the proof from master {dealer} is \
-                         missing or does not match that master's part of the key"
+                "cannot redistribute the CA key: the proof from master {dealer} is missing or does \
+                 not match that master's part of the key"
             );
             return Err(CommandError::Invalid(cause).into());
         }

@@ -137,8 +137,7 @@ fn errors(status: &ClusterStatus) -> Vec<String> {
             ));
         } else if !member.reachable {
             errors.push(format!(
-                "Master {name} is unreachable. Check its service and its network \
-                                 connection."
+                "Master {name} is unreachable. Check its service and its network connection."
             ));
         }
     }
@@ -189,7 +188,8 @@ fn warnings(status: &ClusterStatus, pending_keys: u64) -> Vec<Markup> {
 
     if pending_keys > 0 {
         warnings.push(html! {
-            a href="/ui/keys" { (plural(pending_keys, "key")) " waiting to be accepted or rejected" } "."
+            a href="/ui/keys" { (plural(pending_keys, "key")) " waiting to be accepted or \
+                                                               rejected" } "."
         });
     }
 

@@ -115,7 +115,8 @@ fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> 
     let revision_columns = ["Revision", "Masters", "~Description", "~Published by", "~Published"];
 
     html! {
-        (table("Sources in order of priority: a file comes from the first source that has it", &source_columns, html! {
+        (table("Sources in order of priority: a file comes from the first source that has \
+                it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
         }))
         (table("Revisions that jobs can use, starting with the current one", &revision_columns, html! {

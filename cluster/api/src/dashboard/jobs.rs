@@ -627,13 +627,12 @@ fn confirm_body(
         ),
         Action::Pause => (
             "Pause job",
-            "The job will not be sent to any more minions until you resume it. \
-                           Minions that already have the job continue to run it.",
+            "The job will not be sent to any more minions until you resume it. Minions that \
+             already have the job continue to run it.",
         ),
         Action::Resume => (
             "Resume job",
-            "The job will be sent to the remaining minions, with the same \
-                                 batch size as before.",
+            "The job will be sent to the remaining minions, with the same batch size as before.",
         ),
     };
 

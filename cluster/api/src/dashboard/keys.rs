@@ -49,8 +49,7 @@ const SECTIONS: [(KeyState, &str, &str); 4] = [
     (
         KeyState::Denied,
         "Denied",
-        "No denied keys. A key is denied if its minion id already has a \
-                                 different key.",
+        "No denied keys. A key is denied if its minion id already has a different key.",
     ),
     (KeyState::Rejected, "Rejected", "No rejected keys."),
 ];
@@ -356,8 +355,7 @@ pub async fn decide(
     let keys = form.fields("key").map(parse_form_value).collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() || keys.len() > ROWS_MAX {
         let message = format!(
-            "invalid number of selected keys ({}); select between 1 and \
-                               {ROWS_MAX}",
+            "invalid number of selected keys ({}); select between 1 and {ROWS_MAX}",
             keys.len()
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
@@ -401,8 +399,7 @@ pub async fn decide(
 pub(super) fn parse_form_value(chosen: &str) -> Result<KeySelection, HttpError> {
     let Some((minion, fingerprint)) = chosen.split_once(SEPARATOR) else {
         let message = format!(
-            "invalid key selection {chosen:?}; go back and select the keys from \
-                               the list again"
+            "invalid key selection {chosen:?}; go back and select the keys from the list again"
         );
         return Err(HttpError::new(ApiErrorCode::Invalid, message));
     };

@@ -104,7 +104,8 @@ fn results(entries: &[MineEntry]) -> Markup {
             }
         }))
         @if omitted > 0 {
-            p { "And " (plural(omitted, "more value")) ". Use a narrower minion id pattern to see them." }
+            p { "And " (plural(omitted, "more value")) ". Use a narrower minion id pattern to see \
+                                                        them." }
         }
     }
 }

@@ -346,7 +346,8 @@ fn history_section(history: &[ConnectionChange]) -> Markup {
     html! {
         h2 { "Connection history" }
         @if history.is_empty() {
-            p class="empty" { "This minion's connection has not changed since this master started." }
+            p class="empty" { "This minion's connection has not changed since this master \
+                               started." }
         } @else {
             (table(caption, &["Time", "Change"], html! {
                 @for change in history.iter().rev() { (history_row(change)) }

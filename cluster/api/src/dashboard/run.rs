@@ -193,7 +193,7 @@ pub(super) fn confirm_body(
         }
         @if minions.is_empty() {
             p class="alert warn" { "No minions match the target, so the job cannot run. Edit the \
-                                 target and try again." }
+                                    target and try again." }
             p class="actions" { (edit_link) }
         } @else {
             (minion_names(minions))

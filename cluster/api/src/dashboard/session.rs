@@ -429,8 +429,8 @@ fn check_origin(headers: &HeaderMap) -> Result<(), HttpError> {
 
     let from = origin.unwrap_or("unknown");
     let message = format!(
-        "the form was submitted from another origin ({from:?}), so nothing was changed; \
-                 open this master's web UI directly and submit it there"
+        "the form was submitted from another origin ({from:?}), so nothing was changed; open this \
+         master's web UI directly and submit it there"
     );
     Err(HttpError::new(ApiErrorCode::Denied, message))
 }
@@ -464,8 +464,7 @@ async fn read_form(body: Body) -> Result<PostedForm, HttpError> {
     let axum::Form(fields) =
         axum::Form::<Vec<(String, String)>>::from_request(request, &()).await.map_err(|error| {
             invalid(format!(
-                "invalid form data: {error}; reload the page and submit the form \
-                                 again"
+                "invalid form data: {error}; reload the page and submit the form again"
             ))
         })?;
 

@@ -26,8 +26,8 @@ pub enum ListenError {
     },
     /// Another process is listening on the Unix socket.
     #[error(
-        "the API socket {path} is in use by another process; stop that process, or change \
-             `socket` in the master's configuration"
+        "the API socket {path} is in use by another process; stop that process, or change `socket` \
+         in the master's configuration"
     )]
     SocketTaken {
         /// The path of the socket.
@@ -35,8 +35,8 @@ pub enum ListenError {
     },
     /// A file that is not a socket exists at the socket's path.
     #[error(
-        "cannot create the API socket: {path} already exists and is not a socket; move the \
-             file, or change `socket` in the master's configuration"
+        "cannot create the API socket: {path} already exists and is not a socket; move the file, \
+         or change `socket` in the master's configuration"
     )]
     NotASocket {
         /// The path of the socket.
@@ -44,8 +44,8 @@ pub enum ListenError {
     },
     /// The Unix socket could not be created.
     #[error(
-        "cannot create the API socket {path}: {source}; check the permissions of its \
-             directory, or change `socket` in the master's configuration"
+        "cannot create the API socket {path}: {source}; check the permissions of its directory, or \
+         change `socket` in the master's configuration"
     )]
     Socket {
         /// The path of the socket.

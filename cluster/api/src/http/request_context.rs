@@ -129,8 +129,8 @@ fn requested_timeout(headers: &HeaderMap) -> Result<Duration, HttpError> {
         Ok(ms) if ms > 0 => Ok(Duration::from_millis(ms).min(REQUEST_TIMEOUT)),
         Ok(_) | Err(_) => {
             let message = format!(
-                "invalid {DEADLINE_HEADER} header {text:?}; specify a number of \
-                                 milliseconds, at least 1"
+                "invalid {DEADLINE_HEADER} header {text:?}; specify a number of milliseconds, at \
+                 least 1"
             );
             Err(HttpError::new(ApiErrorCode::Invalid, message))
         }

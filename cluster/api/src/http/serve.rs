@@ -94,12 +94,15 @@ impl ConnectionContext {
 
 /// The raw HTTP response for a client on the Unix socket that has too many connections. TLS
 /// connections are closed without a response.
-const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] =
-    b"HTTP/1.1 429 Too Many Requests\r\ncontent-type: application/json\r\nretry-after: 1\r\n\
-    connection: close\r\ncontent-length: 176\r\n\r\n\
-    {\"error\":{\"code\":\"busy\",\
-    \"message\":\"this client has too many open API connections; close some\",\
-    \"remedy\":\"retry after the time in the Retry-After header, or use another master\"}}";
+const TOO_MANY_CONNECTIONS_RESPONSE: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
+                                              content-type: application/json\r\n\
+                                              retry-after: 1\r\n\
+                                              connection: close\r\n\
+                                              content-length: 176\r\n\r\n\
+                                              {\"error\":{\"code\":\"busy\",\"message\":\"this \
+                                              client has too many open API connections; close \
+                                              some\",\"remedy\":\"retry after the time in the \
+                                              Retry-After header, or use another master\"}}";
 
 /// Accepts connections on the Unix socket and serves each in a task on `tasks`, until the context
 /// is cancelled. The caller is identified by the socket's peer credentials.
@@ -131,8 +134,9 @@ pub async fn serve_unix(listener: UnixListener, context: ConnectionContext, task
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API's Unix socket; retrying, \
-                                 but if this repeats, check the master's limit on open files");
+                tracing::warn!(%error, "cannot accept a connection on the API's Unix socket; \
+                                        retrying, but if this repeats, check the master's limit on \
+                                        open files");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -187,10 +191,12 @@ pub async fn serve_tls(
                             .await;
                         }
                         Ok(Err(error)) => {
-                            tracing::debug!(%peer, %error, "TLS handshake with an API client failed")
+                            tracing::debug!(%peer, %error, "TLS handshake with an API client \
+                                                            failed")
                         }
                         Err(_) => {
-                            tracing::debug!(%peer, "closed an API connection because its TLS handshake timed out")
+                            tracing::debug!(%peer, "closed an API connection because its TLS \
+                                                    handshake timed out")
                         }
                     }
                 };
@@ -198,8 +204,8 @@ pub async fn serve_tls(
                 tasks.spawn(run_holding_slot(slot, connection));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection on the API port; retrying, but if \
-                                 this repeats, check the master's limit on open files");
+                tracing::warn!(%error, "cannot accept a connection on the API port; retrying, but \
+                                        if this repeats, check the master's limit on open files");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -301,8 +307,7 @@ fn is_stall(error: &hyper::Error) -> bool {
 /// Returns the `NotFound` error for a request to an unknown path.
 pub async fn no_such_path(request: Request) -> HttpError {
     let message = format!(
-        "API route {} {} not found; see /v1/openapi.json for the available \
-                           routes",
+        "API route {} {} not found; see /v1/openapi.json for the available routes",
         request.method(),
         request.uri().path()
     );
@@ -312,8 +317,8 @@ pub async fn no_such_path(request: Request) -> HttpError {
 /// Returns the `Invalid` error for a request whose path does not support its method.
 pub async fn no_such_method(request: Request) -> HttpError {
     let message = format!(
-        "API path {} does not support the method {}; see /v1/openapi.json for \
-                           the supported methods",
+        "API path {} does not support the method {}; see /v1/openapi.json for the supported \
+         methods",
         request.uri().path(),
         request.method()
     );

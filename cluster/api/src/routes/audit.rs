@@ -83,8 +83,7 @@ pub async fn list(
     }
     if query.before.is_some() && query.after.is_some() {
         return invalid(
-            "cannot combine `before` and `after` in an audit log query; specify only \
-                        one of them"
+            "cannot combine `before` and `after` in an audit log query; specify only one of them"
                 .into(),
         );
     }

@@ -153,8 +153,8 @@ pub async fn perform_step(
 /// Returns this master's state in fault-injection drills. Fails with `Conflict` if the master is
 /// embedded in another program, where drills are not supported.
 fn require_drill_support(api: &Api) -> Result<&Drill, HttpError> {
-    let message = "cannot run a drill on this master: it is embedded in another program; use masters that \
-         run as saltern-master processes";
+    let message = "cannot run a drill on this master: it is embedded in another program; use \
+                   masters that run as saltern-master processes";
     api.drill.as_ref().ok_or_else(|| HttpError::new(ApiErrorCode::Conflict, message))
 }
 
@@ -232,8 +232,8 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                 // `down_ms`. The call returns only if it fails.
                 let error = outage::exec_again(Some(Duration::from_millis(down_ms)));
                 tracing::error!(%error, "cannot simulate a crash for the drill; this master keeps \
-                                 running, so the drill has not tested a crash; fix the error and \
-                                 run the drill again");
+                                         running, so the drill has not tested a crash; fix the \
+                                         error and run the drill again");
             }
             Fault::Freeze { duration_ms } => {
                 match outage::freeze(Duration::from_millis(duration_ms)).await {
@@ -243,9 +243,10 @@ fn apply_process_fault(api: &Arc<Api>, drill: &Drill, fault: &Fault) {
                             "this master resumed after a drill froze it; no action is needed"
                         )
                     }
-                    Err(error) => tracing::error!(%error, "cannot freeze this master for the drill; it keeps running, so \
-                                 the drill has not tested a freeze; fix the error and run the \
-                                 drill again"),
+                    Err(error) => tracing::error!(%error, "cannot freeze this master for the \
+                                                           drill; it keeps running, so the drill \
+                                                           has not tested a freeze; fix the error \
+                                                           and run the drill again"),
                 }
             }
             Fault::Restart {} => {

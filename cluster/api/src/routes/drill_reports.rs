@@ -52,7 +52,7 @@ pub async fn store(
                 ApiErrorCode::Internal,
                 format!(
                     "cannot store drill report {name}: {error}; check the free space and \
-                         permissions of the master's data directory"
+                     permissions of the master's data directory"
                 ),
             )
         };
@@ -76,8 +76,8 @@ pub async fn list(State(api): State<Arc<Api>>, _: Fresh) -> ApiResult<Vec<Report
             HttpError::new(
                 ApiErrorCode::Internal,
                 format!(
-                    "cannot read the drill reports: {error}; check the disk and permissions \
-                         of the master's data directory"
+                    "cannot read the drill reports: {error}; check the disk and permissions of the \
+                     master's data directory"
                 ),
             )
         };
@@ -108,8 +108,8 @@ pub async fn show(
         Err(error) => Err(HttpError::new(
             ApiErrorCode::Internal,
             format!(
-                "cannot read drill report {name}: {error}; check the disk and permissions of \
-                     the master's data directory, or try another master"
+                "cannot read drill report {name}: {error}; check the disk and permissions of the \
+                 master's data directory, or try another master"
             ),
         )),
     })

@@ -188,8 +188,8 @@ impl FromRequestParts<Arc<Api>> for MayPush {
         let pusher = pusher.filter(|pusher| {
             TreeKind::ALL.into_iter().any(|tree| pusher.grant.can_push_to_tree(tree))
         });
-        let message = "this token is not allowed to push to any environment; ask an admin for a token \
-             created with `saltern token create --push`";
+        let message = "this token is not allowed to push to any environment; ask an admin for a \
+                       token created with `saltern token create --push`";
         pusher.map(Self).ok_or_else(|| HttpError::new(ApiErrorCode::Forbidden, message))
     }
 }
@@ -282,8 +282,8 @@ impl Api {
         ended.ok().flatten().ok_or_else(|| {
             HttpError::new(
                 ApiErrorCode::Unknown,
-                "this master is shutting down, so the outcome of the file update \
-                                 is unknown; repeat the command on another master",
+                "this master is shutting down, so the outcome of the file update is unknown; \
+                 repeat the command on another master",
             )
         })
     }

@@ -85,21 +85,19 @@ pub fn readiness_checks(
     let lag = newest.unwrap_or(0).saturating_sub(raft.applied);
     let lag_failure = match own_state {
         None => Some(
-            "this master is not in its own copy of the master list; it has not caught up \
-                      yet, or was removed"
+            "this master is not in its own copy of the master list; it has not caught up yet, or \
+             was removed"
                 .into(),
         ),
         Some(MasterState::Joining) => Some("this master is still joining the cluster".into()),
         Some(MasterState::Active | MasterState::Draining) if lag > LAG_READY_MAX => Some(format!(
-            "this master is {lag} log entries behind, which exceeds the limit of \
-                          {LAG_READY_MAX}"
+            "this master is {lag} log entries behind, which exceeds the limit of {LAG_READY_MAX}"
         )),
         Some(MasterState::Active | MasterState::Draining) => None,
     };
 
     let draining_failure = (own_state == Some(MasterState::Draining)).then(|| {
-        "this master is drained and accepts no minions; undo this with `saltern cluster \
-                  undrain`"
+        "this master is drained and accepts no minions; undo this with `saltern cluster undrain`"
             .to_owned()
     });
 

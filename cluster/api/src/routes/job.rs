@@ -399,8 +399,8 @@ pub async fn events(
 /// Builds the `NotFound` error for a job that was never opened or has been purged.
 pub(super) fn no_such_job(jid: JobId) -> HttpError {
     let message = format!(
-        "job {jid} not found on this master; check the id with `saltern job list` (jobs \
-                 are deleted after keep_jobs_seconds)"
+        "job {jid} not found on this master; check the id with `saltern job list` (jobs are \
+         deleted after keep_jobs_seconds)"
     );
     HttpError::new(ApiErrorCode::NotFound, message)
 }

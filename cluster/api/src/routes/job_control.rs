@@ -79,8 +79,8 @@ async fn set_paused(
         HttpError::new(
             ApiErrorCode::Conflict,
             format!(
-                "cannot pause or resume job {jid}: it was not started with --batch; to stop \
-                     it, run `saltern job kill {jid}`"
+                "cannot pause or resume job {jid}: it was not started with --batch; to stop it, \
+                 run `saltern job kill {jid}`"
             ),
         )
     })?;

@@ -386,7 +386,7 @@ fn find_by_fingerprint<'a>(
             ApiErrorCode::NotFound,
             format!(
                 "no key has the fingerprint {text}; run `saltern key show '*'` to see the \
-                     fingerprints"
+                 fingerprints"
             ),
         )),
         (Some(key), None) => Ok(key),
@@ -422,10 +422,7 @@ fn no_eligible_key_error(
     let Some(key) = matching.first() else {
         return HttpError::new(
             ApiErrorCode::NotFound,
-            format!(
-                "{selection} matches no {subject}; run `saltern key list` to see \
-                                 the keys"
-            ),
+            format!("{selection} matches no {subject}; run `saltern key list` to see the keys"),
         );
     };
 
@@ -445,8 +442,7 @@ fn no_eligible_key_error(
     let (include_decided, is_exact) = (true, false);
     if decision.applies_to(key.state, include_decided, is_exact) {
         message.push_str(
-            "; pass --include-decided (`include_decided` in the API) to change it \
-                          anyway",
+            "; pass --include-decided (`include_decided` in the API) to change it anyway",
         );
     }
 

@@ -64,18 +64,18 @@ pub async fn show(
                 None | Some(KeyState::Denied | KeyState::Accepted) => {
                     format!(
                         "minion {id} not found; run `saltern minion list` to see the accepted \
-                             minions"
+                         minions"
                     )
                 }
                 Some(KeyState::Pending) => {
                     format!(
-                        "the key of minion {id} is not accepted yet; accept it with `saltern \
-                             key accept {id}`"
+                        "the key of minion {id} is not accepted yet; accept it with `saltern key \
+                         accept {id}`"
                     )
                 }
                 Some(KeyState::Rejected) => format!(
-                    "the key of minion {id} is rejected; to accept it anyway, run \
-                                 `saltern key accept --include-decided {id}`"
+                    "the key of minion {id} is rejected; to accept it anyway, run `saltern key \
+                     accept --include-decided {id}`"
                 ),
             };
             return Err(HttpError::new(ApiErrorCode::NotFound, message));

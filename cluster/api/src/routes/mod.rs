@@ -326,9 +326,9 @@ impl Api {
         });
 
         reading.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a read of the cluster state was aborted; the API request failed, \
-                                 and unless the master is shutting down, this is a bug, please \
-                                 report it");
+            tracing::error!(%error, "a read of the cluster state was aborted; the API request \
+                                     failed, and unless the master is shutting down, this is a \
+                                     bug, please report it");
             Err(HttpError::new(
                 ApiErrorCode::Internal,
                 "this master cannot read the cluster state; check its log, and use another master \
@@ -343,9 +343,11 @@ impl Api {
         let signed = self.consensus.tables().master_list()?;
         signed
             .decode_unverified()
-            .inspect_err(|error| tracing::error!(%error, "cannot decode the master list; this is a bug or corrupt data, so \
-                                 API requests that need the list fail; use another master, and \
-                                 please report it"))
+            .inspect_err(|error| {
+                tracing::error!(%error, "cannot decode the master list; this is a bug or corrupt \
+                                         data, so API requests that need the list fail; use \
+                                         another master, and please report it")
+            })
             .ok()
     }
 

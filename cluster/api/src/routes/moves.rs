@@ -35,8 +35,8 @@ const DISPATCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum MoveError {
     #[error(
-        "cannot move {0} minions in one request: this exceeds the limit of {MOVES_MAX}; move \
-             fewer at a time"
+        "cannot move {0} minions in one request: this exceeds the limit of {MOVES_MAX}; move fewer \
+         at a time"
     )]
     TooMany(usize),
     #[error("master {wanted:?} not found; the masters are {known}")]
@@ -289,14 +289,13 @@ async fn dispatch_via(
             }
             Ok(Some(DispatchOutcome::Absent) | None) => {
                 format!(
-                    "the minion has just disconnected from master {name}; check `saltern \
-                         minion list` and try again"
+                    "the minion has just disconnected from master {name}; check `saltern minion \
+                     list` and try again"
                 )
             }
-            Err(cause) => format!(
-                "cannot send the move request to the minion's master, {name}: \
-                                 {cause}"
-            ),
+            Err(cause) => {
+                format!("cannot send the move request to the minion's master, {name}: {cause}")
+            }
         };
         response.stayed.push(UnmovedMinion { minion, reason });
     }

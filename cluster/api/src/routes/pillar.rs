@@ -118,7 +118,7 @@ pub async fn set_secret(
             ApiErrorCode::Conflict,
             format!(
                 "secret {name} was deleted after this request set it; set it again with a new \
-                     request id"
+                 request id"
             ),
         )
     };

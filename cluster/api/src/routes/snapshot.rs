@@ -47,8 +47,9 @@ pub async fn save(
         .status(api.consensus.id())
         .is_some_and(|own| own.missing > own.lost && own.error.is_some())
     {
-        let message = "cannot create a backup: this master is missing file revisions and cannot fetch them; \
-             use another master, and see runbook/files-lag.md in the documentation";
+        let message = "cannot create a backup: this master is missing file revisions and cannot \
+                       fetch them; use another master, and see runbook/files-lag.md in the \
+                       documentation";
         return Err(HttpError::new(ApiErrorCode::Busy, message));
     }
 
@@ -107,7 +108,7 @@ fn write_archive(
             | ArchiveWriteError::NotBootstrapped),
         ) => {
             tracing::error!(%error, "cannot finish the backup, so the client's copy is incomplete; \
-                                 run `saltern snapshot save` again");
+                                     run `saltern snapshot save` again");
             // Sending fails if the client has disconnected too, which needs no handling.
             let _ = sender.blocking_send(Err(io::Error::other(error.to_string())));
         }

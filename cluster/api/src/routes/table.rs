@@ -194,8 +194,8 @@ pub(super) fn routes() -> Vec<Route> {
         .streams("text/event-stream")
         .header(
             "last-event-id",
-            "The id of the last event that the client received. The stream \
-                                 resumes after that event.",
+            "The id of the last event that the client received. The stream resumes after that \
+             event.",
         ),
         Route::get("/v1/snapshot", snapshot::save, "Download a backup of the cluster")
             .streams("application/octet-stream"),

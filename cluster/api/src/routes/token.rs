@@ -144,8 +144,7 @@ fn find(tables: &Tables, id_or_name: &str) -> Result<TokenRecord, HttpError> {
     found.ok_or_else(|| {
         let id_or_name: String = id_or_name.chars().take(80).collect();
         let message = format!(
-            "API token {id_or_name:?} not found; run `saltern token list` to see the \
-                     tokens"
+            "API token {id_or_name:?} not found; run `saltern token list` to see the tokens"
         );
         HttpError::new(ApiErrorCode::NotFound, message)
     })

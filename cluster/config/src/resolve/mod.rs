@@ -98,8 +98,7 @@ fn id(keys: &MasterKeys, hostname: &str) -> Result<String, ConfigError> {
     match Name::parse(&hostname.to_lowercase()) {
         Ok(name) => Ok(name.0),
         Err(cause) => contradiction(format!(
-            "cannot use the host name as this master's id: {cause}; set `id` \
-                                 in master.yaml"
+            "cannot use the host name as this master's id: {cause}; set `id` in master.yaml"
         )),
     }
 }
@@ -116,8 +115,8 @@ fn advertised_host(
             Ok(host) => host.0,
             Err(cause) => {
                 return contradiction(format!(
-                    "cannot advertise this machine's host name to minions and \
-                                 masters: {cause}; set `advertise` in master.yaml"
+                    "cannot advertise this machine's host name to minions and masters: {cause}; \
+                     set `advertise` in master.yaml"
                 ));
             }
         },

@@ -74,8 +74,8 @@ impl SourcesConfig {
                 && !self.fileserver_backend.contains(&backend)
             {
                 return Err(format!(
-                    "`{key}` has no effect because its backend is not enabled; add \
-                                 `{name}` to fileserver_backend"
+                    "`{key}` has no effect because its backend is not enabled; add `{name}` to \
+                     fileserver_backend"
                 ));
             }
         }

@@ -100,8 +100,7 @@ impl TryFrom<Value> for RemoteEntry {
 
         let only = value.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
         let (head, options) = only.ok_or(
-            "invalid git remote; write a URL, or a URL followed by a colon and a list \
-                        of options",
+            "invalid git remote; write a URL, or a URL followed by a colon and a list of options",
         )?;
         let options = merge_lists(options);
         if let Some(key) =

@@ -297,7 +297,8 @@ impl RejectionLog {
             kind,
             who,
             suppressed,
-            "refused or limited a client that exceeded a limit or broke a rule; if this repeats, check the client named in `who`"
+            "refused or limited a client that exceeded a limit or broke a rule; if this repeats, \
+             check the client named in `who`"
         );
         self.publish(kind, who, suppressed, data);
     }

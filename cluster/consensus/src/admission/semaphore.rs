@@ -28,8 +28,7 @@ pub struct Permit<K: Ord + Clone>(Option<FairSemaphore<K>>);
 /// The error for a client that already has the maximum number of requests waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "too many requests from this client are already waiting; try again when they have \
-         finished"
+    "too many requests from this client are already waiting; try again when they have finished"
 )]
 pub struct QueueFull;
 

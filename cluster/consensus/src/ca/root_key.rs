@@ -80,7 +80,7 @@ pub enum RootKeyError {
     /// The key derivation failed.
     #[error(
         "cannot derive an encryption key from the root key's passphrase: {0}; check that this \
-             machine has enough free memory, and try again"
+         machine has enough free memory, and try again"
     )]
     Derivation(String),
 }

@@ -371,8 +371,8 @@ async fn record_dealer_fault(
     match fault {
         DealerFault::Unavailable(cause) => {
             format!(
-                "master {witness} did not receive its part of the CA key from master \
-                     {dealer}: {cause}"
+                "master {witness} did not receive its part of the CA key from master {dealer}: \
+                 {cause}"
             )
         }
         DealerFault::Wrong => {

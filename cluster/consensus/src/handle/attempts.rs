@@ -150,7 +150,8 @@ impl ProposalAttempts<'_> {
             Ok(Response::Proposed(outcome)) => outcome,
             // The leader dropped it unprocessed.
             Ok(Response::Failed(cause)) => {
-                tracing::debug!(%leader, cause, "the leader did not accept a forwarded write; retrying");
+                tracing::debug!(%leader, cause, "the leader did not accept a forwarded write; \
+                                                 retrying");
                 Err(ProposeRefusal::NotLeader(None))
             }
             Ok(other) => {
@@ -191,8 +192,8 @@ impl From<ProposeError> for ApiError {
             ),
             ProposeError::Busy => (
                 ApiErrorCode::Busy,
-                "this master has too many writes waiting; nothing was written, so \
-                                 try again shortly",
+                "this master has too many writes waiting; nothing was written, so try again \
+                 shortly",
             ),
             ProposeError::Stopped => (
                 ApiErrorCode::NoQuorum,

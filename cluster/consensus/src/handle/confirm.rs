@@ -80,8 +80,8 @@ impl Consensus {
         let queue = self.0.confirmations.receiver.lock().take();
         let Some(mut queue) = queue else {
             tracing::error!(
-                "the task that confirms reads with a quorum was started twice; this \
-                             is a harmless bug, please report it"
+                "the task that confirms reads with a quorum was started twice; this is a harmless \
+                 bug, please report it"
             );
             return;
         };

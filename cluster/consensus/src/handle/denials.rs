@@ -121,8 +121,8 @@ impl Consensus {
                 who,
                 name,
                 reason,
-                "refused a machine's request to join the cluster as a master; if \
-                                 you did not expect it, find out who sent it"
+                "refused a machine's request to join the cluster as a master; if you did not \
+                 expect it, find out who sent it"
             );
 
             // The audit entry needs an actor, so name the refused machine and give it the lowest
@@ -138,7 +138,8 @@ impl Consensus {
         let write = ProposeRequest::control(note).on_behalf_of(actor).within(AUDIT_WRITE_TIMEOUT);
         if let Err(error) = self.propose(write).await {
             tracing::warn!(%error, "cannot record a refused request in the audit log; the request \
-                                 was still refused, and no action is needed unless this repeats");
+                                    was still refused, and no action is needed unless this \
+                                    repeats");
         }
     }
 

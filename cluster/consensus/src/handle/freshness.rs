@@ -117,8 +117,8 @@ impl Consensus {
                     Ok(_) => self.freshness().handle_confirmed(requested_at.max(regained_at)),
                     // The leader is gone again, or this master is far behind. Stay stale and retry.
                     Err(error) => {
-                        tracing::debug!(%error, "cannot confirm yet that this master has regained contact with a \
-                                 quorum; retrying");
+                        tracing::debug!(%error, "cannot confirm yet that this master has regained \
+                                                 contact with a quorum; retrying");
                         tokio::time::sleep(LEADER_POLL).await;
                     }
                 }

@@ -75,8 +75,8 @@ impl Consensus {
             (signed.verify(&credentials.ca), credentials.master_list.verify(&credentials.ca))
         else {
             tracing::warn!(
-                "ignored a master list from another master because the cluster's CA \
-                            did not sign it; if this repeats, run `saltern doctor`"
+                "ignored a master list from another master because the cluster's CA did not sign \
+                 it; if this repeats, run `saltern doctor`"
             );
             return;
         };

@@ -363,8 +363,8 @@ impl Consensus {
             },
             Ok(Err(GroupError::NotLeader(leader))) => Err(ProposeRefusal::NotLeader(leader)),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "the outcome of a write is unknown: it may or may not have been \
-                                 committed");
+                tracing::debug!(%error, "the outcome of a write is unknown: it may or may not have \
+                                         been committed");
                 Err(ProposeRefusal::Unknown)
             }
             Err(_) => Err(ProposeRefusal::Unknown),

@@ -104,8 +104,7 @@ impl Caller {
         if connection.outgoing.try_send(body.into()).is_err() {
             connection.unregister(number);
             return Err(self.unreachable(
-                "the send queue is full because that master is not reading from \
-                                 the connection",
+                "the send queue is full because that master is not reading from the connection",
             ));
         }
 

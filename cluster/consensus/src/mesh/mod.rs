@@ -78,7 +78,7 @@ pub enum MeshError {
     /// group.
     #[error(
         "master {0} is not a member of the cluster, so its address is unknown; see `saltern \
-             cluster status`"
+         cluster status`"
     )]
     UnknownMaster(MasterId),
     /// The master could not be reached, so the request was not sent.

@@ -151,8 +151,8 @@ async fn accept_loop(
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "stopped accepting connections from other masters because the \
-                                 listener failed; restart this master");
+                tracing::error!(%error, "stopped accepting connections from other masters because \
+                                         the listener failed; restart this master");
                 return;
             }
         }

@@ -121,8 +121,8 @@ impl TlsMesh {
 
         let no_matching_address = || {
             std::io::Error::other(format!(
-                "{address} does not resolve to an address of the same IP version \
-                                 as this master's `interface`, {source}"
+                "{address} does not resolve to an address of the same IP version as this master's \
+                 `interface`, {source}"
             ))
         };
         Err(last_error.unwrap_or_else(no_matching_address))
@@ -247,8 +247,9 @@ impl FailedHandshakes {
     fn record(&self, from: SocketAddr, cause: &str) {
         let so_far = self.0.fetch_add(1, Relaxed) + 1;
         if so_far.is_power_of_two() {
-            tracing::warn!(%from, cause, so_far, "refused a connection on mesh_port because the TLS handshake \
-                                 failed; only this cluster's masters should connect to that port");
+            tracing::warn!(%from, cause, so_far, "refused a connection on mesh_port because the \
+                                                  TLS handshake failed; only this cluster's \
+                                                  masters should connect to that port");
         }
     }
 }

@@ -56,9 +56,8 @@ pub fn load_or_create_certificate(
     // The file must contain a private key and at least one certificate, in any order.
     let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| {
         invalid(format!(
-            "no private key: {error}; put the web UI's private key and \
-                                 certificate in this file, or delete it to get a self-signed \
-                                 certificate"
+            "no private key: {error}; put the web UI's private key and certificate in this file, \
+             or delete it to get a self-signed certificate"
         ))
     })?;
     let chain: Result<Vec<CertificateDer<'static>>, _> =
@@ -76,8 +75,8 @@ pub fn load_or_create_certificate(
     let certified_key = CertifiedKey::new(chain, key);
     certified_key.keys_match().map_err(|_| {
         invalid(
-            "the first certificate in the file does not match the private key; put the web \
-                 UI's own certificate first, followed by its chain"
+            "the first certificate in the file does not match the private key; put the web UI's \
+             own certificate first, followed by its chain"
                 .into(),
         )
     })?;

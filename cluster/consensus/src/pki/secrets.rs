@@ -50,8 +50,8 @@ pub enum SecretError {
     Key(#[from] ThresholdError),
     /// No known data key decrypts the secret with this name.
     #[error(
-        "cannot decrypt the secret {0}, which can happen after a restore without the root \
-             key; set it again with `saltern secret set {0}`"
+        "cannot decrypt the secret {0}, which can happen after a restore without the root key; set \
+         it again with `saltern secret set {0}`"
     )]
     Unreadable(String),
     /// No secret has this name.

@@ -22,8 +22,7 @@ pub enum CaError {
     Store(#[from] StoreError),
     /// The cluster has not been bootstrapped.
     #[error(
-        "this master has no cluster state yet; wait until it has caught up with the other \
-             masters"
+        "this master has no cluster state yet; wait until it has caught up with the other masters"
     )]
     NoCluster,
     /// A step of the threshold cryptography failed.
@@ -272,8 +271,7 @@ pub(crate) fn current_master_list(tables: &Tables) -> Result<MasterList, CaError
     let signed = tables.master_list().ok_or(CaError::NoCluster)?;
     signed.decode_unverified().map_err(|error| {
         CaError::Rejected(format!(
-            "the stored master list is corrupt: {error}; run `saltern \
-                                 doctor`, and please report it"
+            "the stored master list is corrupt: {error}; run `saltern doctor`, and please report it"
         ))
     })
 }

@@ -83,8 +83,8 @@ impl ProposalBatcher {
         let queue = if bulk { &self.bulk } else { &self.control };
         let stopped = || {
             GroupError::Stopped(
-                "the task that writes to the Raft log has stopped; unless this \
-                                 master is shutting down, check its log and restart it"
+                "the task that writes to the Raft log has stopped; unless this master is shutting \
+                 down, check its log and restart it"
                     .into(),
             )
         };

@@ -42,13 +42,13 @@ pub enum ForceNewClusterError {
     /// A write to the log failed.
     #[error(
         "cannot write to the Raft log: {0}; check the free space and permissions of the data \
-             directory, then run the command again"
+         directory, then run the command again"
     )]
     Write(#[from] std::io::Error),
     /// Stored data is missing, or this build cannot decode it.
     #[error(
-        "cannot read {what} from this master's data: {cause}; recover on another surviving \
-             master, or restore a backup"
+        "cannot read {what} from this master's data: {cause}; recover on another surviving master, \
+         or restore a backup"
     )]
     Unreadable {
         /// A description of the data, such as "the vote".

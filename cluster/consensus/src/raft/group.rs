@@ -475,8 +475,8 @@ impl Group {
     /// Stops the Raft core, and logs an error if the shutdown is not clean.
     pub async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "Raft did not shut down cleanly; committed data is not affected, \
-                                 so no action is needed");
+            tracing::error!(%error, "Raft did not shut down cleanly; committed data is not \
+                                     affected, so no action is needed");
         }
     }
 }

@@ -437,9 +437,10 @@ impl RaftSnapshotBuilder<Types> for Machine {
                 // Retry, because returning an error would stop the Raft core. Nothing is lost
                 // without this snapshot, as the log is retained meanwhile.
                 Err(error @ (StoreError::Full { .. } | StoreError::Descriptors { .. })) => {
-                    tracing::warn!(%error, "cannot create a Raft snapshot because disk space or file \
-                                 descriptors ran out; retrying, but free some disk space or raise \
-                                 the limit on open files, whichever `error` names");
+                    tracing::warn!(%error, "cannot create a Raft snapshot because disk space or \
+                                            file descriptors ran out; retrying, but free some disk \
+                                            space or raise the limit on open files, whichever \
+                                            `error` names");
                     tokio::time::sleep(SNAPSHOT_RETRY).await;
                 }
                 Err(error) => return Err(io::Error::other(error)),

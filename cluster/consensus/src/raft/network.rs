@@ -77,8 +77,9 @@ impl RaftNetworkFactory<Types> for NetworkFactory {
         match node.addr.parse() {
             Ok(address) => self.mesh.add_member_address(to, address),
             Err(error) => {
-                tracing::warn!(%to, %error, "the Raft membership has an invalid address for a master, which \
-                                 may therefore be unreachable; check `saltern cluster status`")
+                tracing::warn!(%to, %error, "the Raft membership has an invalid address for a \
+                                             master, which may therefore be unreachable; check \
+                                             `saltern cluster status`")
             }
         }
         let Self { mesh, machine, clock, meters } = self.clone();
@@ -152,8 +153,8 @@ pub(super) async fn call<A: Serialize + DeserializeOwned>(
         .map_err(|e| call_error(&e))?;
     let Response::Raft(bytes) = response else {
         return Err(network_error(format!(
-            "unexpected response to a Raft request: {response:?}; check that \
-                                 all masters run the same version"
+            "unexpected response to a Raft request: {response:?}; check that all masters run the \
+             same version"
         ))
         .into());
     };
@@ -213,8 +214,8 @@ impl Network {
 
         let response: AppendEntriesResponse<Types> = task.await.unwrap_or_else(|error| {
             Err(network_error(format!(
-                "sending a Raft heartbeat was interrupted: {error}; no action is \
-                                 needed unless this repeats"
+                "sending a Raft heartbeat was interrupted: {error}; no action is needed unless \
+                 this repeats"
             ))
             .into())
         })?;

@@ -257,8 +257,8 @@ impl RaftService {
         data: Vec<u8>,
     ) -> Result<Response, String> {
         let receiving = self.receiving.lock().get(&from).cloned().ok_or(
-            "received Raft snapshot data, but no transfer is in progress; the \
-                                 leader will start again",
+            "received Raft snapshot data, but no transfer is in progress; the leader will start \
+             again",
         )?;
         let len = data.len() as u64;
         let write = move || receiving.write_chunk(&file, offset, &data);
@@ -281,8 +281,8 @@ impl RaftService {
         let meta: SnapshotMeta = unpack(meta)?;
 
         let receiving = self.receiving.lock().remove(&from).ok_or(
-            "cannot finish a Raft snapshot transfer, because none is in \
-                                 progress; the leader will start again",
+            "cannot finish a Raft snapshot transfer, because none is in progress; the leader will \
+             start again",
         )?;
         let _pin = self.snapshots.pin(&receiving.manifest().id);
         let snapshot = self
@@ -312,7 +312,8 @@ impl RaftService {
         loop {
             if let Err(reason) = self.require_free_space() {
                 // The leader reconnects at once, so pause before closing the connection.
-                tracing::debug!(%from, cause = reason, "refusing log entries from the leader until there is free disk space");
+                tracing::debug!(%from, cause = reason, "refusing log entries from the leader until \
+                                                        there is free disk space");
                 tokio::time::sleep(DISK_FULL_PAUSE).await;
                 return;
             }
@@ -348,9 +349,9 @@ impl RaftService {
                         // This master is shutting down while the leader still sends entries.
                         Some(Err(Fatal::Stopped)) => return,
                         Some(Err(error)) => {
-                            tracing::error!(%error, "Raft stopped on this master while it was appending entries from \
-                                 the leader; check the disk and the errors logged before this \
-                                 one");
+                            tracing::error!(%error, "Raft stopped on this master while it was \
+                                                     appending entries from the leader; check the \
+                                                     disk and the errors logged before this one");
                             return;
                         }
                         None => return,

@@ -89,8 +89,8 @@ impl SnapshotTransfer<'_> {
             self.request(RaftCall::SnapshotBegin(manifest.encode()), BEGIN_TIMEOUT).await?;
         let Response::SnapshotMissing(missing) = response else {
             return Err(SnapshotSendError::Refused(format!(
-                "unexpected response to the start of a Raft snapshot transfer: \
-                                 {response:?}; check that all masters run the same version"
+                "unexpected response to the start of a Raft snapshot transfer: {response:?}; check \
+                 that all masters run the same version"
             )));
         };
         tracing::info!(
@@ -108,8 +108,8 @@ impl SnapshotTransfer<'_> {
         let response = self.request(finish, INSTALL_TIMEOUT).await?;
         let Response::Raft(bytes) = response else {
             return Err(SnapshotSendError::Refused(format!(
-                "unexpected response to the end of a Raft snapshot transfer: \
-                                 {response:?}; check that all masters run the same version"
+                "unexpected response to the end of a Raft snapshot transfer: {response:?}; check \
+                 that all masters run the same version"
             )));
         };
         Ok(bytes)

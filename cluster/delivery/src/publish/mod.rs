@@ -204,8 +204,8 @@ impl PublishTask {
                 Err(RecvError::Lagged(missed)) => {
                     tracing::warn!(
                         missed,
-                        "the job publisher fell behind the Raft log; reloading the open \
-                                 jobs, no action is needed"
+                        "the job publisher fell behind the Raft log; reloading the open jobs, no \
+                         action is needed"
                     );
                     self.reload_from_tables();
 
@@ -259,8 +259,8 @@ impl PublishTask {
                 }
                 Effect::SnapshotInstalled => {
                     tracing::info!(
-                        "a Raft snapshot replaced the cluster state; reloading the open \
-                                 jobs, no action is needed"
+                        "a Raft snapshot replaced the cluster state; reloading the open jobs, no \
+                         action is needed"
                     );
                     self.reload_from_tables();
 
@@ -331,9 +331,9 @@ impl PublishTask {
         let job = match signed.decode_unverified() {
             Ok(job) => job,
             Err(error) => {
-                tracing::error!(%jid, %error, "cannot decode a job in the Raft log, so it is not sent to \
-                                 minions; this is a bug or corrupt data, please report it and \
-                                 submit the job again");
+                tracing::error!(%jid, %error, "cannot decode a job in the Raft log, so it is not \
+                                               sent to minions; this is a bug or corrupt data, \
+                                               please report it and submit the job again");
                 return;
             }
         };
@@ -402,8 +402,9 @@ impl PublishTask {
             Ok(Some(signed)) => signed,
             Ok(None) => return,
             Err(error) => {
-                tracing::error!(jid = %due.jid, %error, "cannot read an open job from the cluster state, so it is not \
-                                 sent to minions; check this master's disk");
+                tracing::error!(jid = %due.jid, %error, "cannot read an open job from the cluster \
+                                                         state, so it is not sent to minions; \
+                                                         check this master's disk");
                 return;
             }
         };
@@ -516,8 +517,8 @@ impl PublishTask {
                 self.ledger.inherit_newcomers(before);
             }
             Err(error) => {
-                tracing::error!(%error, "cannot read the open jobs from the cluster state, so minions may \
-                                 miss jobs; check this master's disk")
+                tracing::error!(%error, "cannot read the open jobs from the cluster state, so \
+                                         minions may miss jobs; check this master's disk")
             }
         }
         self.sweep();
@@ -631,8 +632,8 @@ impl PublishTask {
 
         if let Err(error) = &outcome {
             tracing::error!(%error, "cannot broadcast a message to minions; jobs are resent to \
-                                 minions that do not accept them, so no action is needed unless \
-                                 this repeats");
+                                     minions that do not accept them, so no action is needed \
+                                     unless this repeats");
         }
 
         self.sessions.rejections().count_frame(outcome.is_ok());

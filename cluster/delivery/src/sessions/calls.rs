@@ -260,8 +260,8 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
 
         check_depth(value).map_err(|error| {
             CallError::Invalid(format!(
-                "invalid mine value of {function}: {error}; make the function \
-                                 return less deeply nested data"
+                "invalid mine value of {function}: {error}; make the function return less deeply \
+                 nested data"
             ))
         })?;
         let len = value.as_ref().map_or(0, |value| value.to_string().len());
@@ -280,8 +280,7 @@ fn check_reports(reports: &[MineReport]) -> Result<(), CallError> {
 fn check_facts(facts: &Map) -> Result<(), CallError> {
     check_depth(facts.values()).map_err(|error| {
         CallError::Invalid(format!(
-            "invalid grains: {error}; make the minion's custom grains less \
-                                 deeply nested"
+            "invalid grains: {error}; make the minion's custom grains less deeply nested"
         ))
     })?;
     let len = serde_json::to_vec(facts).map_or(usize::MAX, |bytes| bytes.len());

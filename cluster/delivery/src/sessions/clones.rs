@@ -41,6 +41,6 @@ pub(super) async fn report(replica: Arc<dyn Replica>, minion: MinionId, public_k
     let command = Command::Key(KeyCommand::Cloned { minion, public_key });
     if let Err(refusal) = to_call_result(replica.propose(ProposeRequest::control(command)).await) {
         tracing::warn!(%refusal, "cannot block a minion key that two machines are using; retrying \
-                                 at the minion's next ping");
+                                  at the minion's next ping");
     }
 }

@@ -32,17 +32,16 @@ pub fn disconnect_reason(key_status: KeyStatus) -> Option<&'static str> {
              `saltern key accept --include-decided`, or delete it with `saltern key delete`",
         ),
         KeyStatus::Denied => Some(
-            "another key is already registered for this minion id; if the \
-                                 minion was reinstalled, delete the old key with `saltern key \
-                                 delete`",
+            "another key is already registered for this minion id; if the minion was reinstalled, \
+             delete the old key with `saltern key delete`",
         ),
         KeyStatus::Cloned => Some(
             "two machines used this minion's key, so it is blocked; see \
-                                 runbook/suspicious-minion.md in the documentation",
+             runbook/suspicious-minion.md in the documentation",
         ),
         KeyStatus::Deleted => Some(
-            "this minion's key was deleted; the minion must enrol again and \
-                                 be accepted with `saltern key accept`",
+            "this minion's key was deleted; the minion must enrol again and be accepted with \
+             `saltern key accept`",
         ),
     }
 }

@@ -123,9 +123,8 @@ pub fn reason_to_reject_key(
         let denied = tables.denied_of(minion).map_or(0, |denied| denied.len());
         return (denied >= DENIED_KEYS_PER_ID_MAX).then(|| {
             format!(
-                "another key is already registered for this minion id, and the id has reached \
-                     the limit of {denied} denied keys; delete unused keys with `saltern key \
-                     delete`"
+                "another key is already registered for this minion id, and the id has reached the \
+                 limit of {denied} denied keys; delete unused keys with `saltern key delete`"
             )
         });
     }

@@ -560,8 +560,8 @@ impl SessionsState {
             self.had_quorum_contact.store(true, Ordering::Relaxed);
         } else if !self.had_quorum_contact.load(Ordering::Relaxed) {
             return Some(
-                "this master has not reached a majority of the masters since it started; \
-                         check `saltern cluster status`"
+                "this master has not reached a majority of the masters since it started; check \
+                 `saltern cluster status`"
                     .into(),
             );
         }
@@ -578,8 +578,8 @@ impl SessionsState {
 
         (self.roster.counts().attached >= SESSIONS_MAX).then(|| {
             format!(
-                "this master has reached the limit of {SESSIONS_MAX} minion \
-                              connections; use another master"
+                "this master has reached the limit of {SESSIONS_MAX} minion connections; use \
+                 another master"
             )
         })
     }
@@ -707,8 +707,8 @@ enum OpenError {
     Transport(#[from] TransportError),
     /// The minion's first message was not `Attach`.
     #[error(
-        "protocol error: {peer} did not begin its connection with a minion's greeting; check \
-             that it runs saltern-minion"
+        "protocol error: {peer} did not begin its connection with a minion's greeting; check that \
+         it runs saltern-minion"
     )]
     NotAttached {
         /// The minion's network address.

@@ -294,8 +294,8 @@ impl Roster {
                 messages.push(ToMinion::OtherAgent { number: session.agent.number });
             }
             let reason = format!(
-                "minion {} opened a newer connection, which replaces this one; if this \
-                         repeats, check whether two machines use the same minion key",
+                "minion {} opened a newer connection, which replaces this one; if this repeats, \
+                 check whether two machines use the same minion key",
                 old.minion
             );
             messages.push(ToMinion::Bye { reason, retry_after_ms });

@@ -618,8 +618,8 @@ impl Reader<'_> {
                 self.work.push(work.map(|()| FinishedWork::Called).boxed());
             }
             ToMaster::Attach(_) => self.end(
-                "protocol error: the minion sent its greeting twice on one \
-                                 connection; this is a bug",
+                "protocol error: the minion sent its greeting twice on one connection; this is a \
+                 bug",
                 RETRY_AFTER_MS,
             ),
         }

@@ -24,8 +24,8 @@ pub(super) fn check(submit: &SubmitJobRequest) -> Result<(), ApiError> {
 
     match submit.batch {
         Some(batch) if !batch.size.is_valid() => refuse(format!(
-            "invalid batch size {}; specify at least 1 minion, or a percentage \
-                            above 0% and up to 100%",
+            "invalid batch size {}; specify at least 1 minion, or a percentage above 0% and up to \
+             100%",
             batch.size
         )),
         Some(batch) if batch.wait_ms > WAIT_MS_MAX => refuse(format!(

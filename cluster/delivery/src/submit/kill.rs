@@ -34,8 +34,8 @@ impl Jobs {
             return Err(ApiError::new(
                 ApiErrorCode::NotFound,
                 format!(
-                    "cannot kill job {jid}: its record has already been purged (jobs are \
-                         deleted after keep_jobs_seconds); check the id with `saltern job list`"
+                    "cannot kill job {jid}: its record has already been purged (jobs are deleted \
+                     after keep_jobs_seconds); check the id with `saltern job list`"
                 ),
             ));
         };

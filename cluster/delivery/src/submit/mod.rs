@@ -298,8 +298,8 @@ impl Jobs {
         };
 
         if master_list.master(self.replica.id()).is_none() {
-            let message = "this master was removed from the cluster, so nothing was written; use another \
-                 master";
+            let message = "this master was removed from the cluster, so nothing was written; use \
+                           another master";
             return Err(ApiError::new(ApiErrorCode::NoQuorum, message));
         }
 
@@ -355,8 +355,7 @@ impl Jobs {
         }
 
         let message = format!(
-            "cannot find a free job id after {JID_ATTEMPTS} attempts; submit \
-                               the job again"
+            "cannot find a free job id after {JID_ATTEMPTS} attempts; submit the job again"
         );
         Err(ApiError::new(ApiErrorCode::Busy, message))
     }
@@ -530,8 +529,7 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
     batch::check(submit)?;
     match submit.ttl_ms {
         Some(0) => refuse(
-            "invalid time to live of 0 ms: the job would expire immediately; \
-                           specify at least 1 ms"
+            "invalid time to live of 0 ms: the job would expire immediately; specify at least 1 ms"
                 .into(),
         ),
         Some(ttl_ms) if ttl_ms > TTL_MS_MAX => refuse(format!(
@@ -581,19 +579,17 @@ pub fn propose_error_to_api(error: ProposeError) -> ApiError {
         }
         ProposeError::NoQuorum => (
             ApiErrorCode::NoQuorum,
-            "no quorum: a majority of the masters is unreachable, so nothing \
-                                 was written; check `saltern cluster status` and try again",
+            "no quorum: a majority of the masters is unreachable, so nothing was written; check \
+             `saltern cluster status` and try again",
         ),
         ProposeError::Unknown | ProposeError::Stopped => (
             ApiErrorCode::Unknown,
-            "the outcome is unknown: the write may or may not have been \
-                                 committed; repeat the request with the same request id, which \
-                                 never writes twice",
+            "the outcome is unknown: the write may or may not have been committed; repeat the \
+             request with the same request id, which never writes twice",
         ),
         ProposeError::Busy => (
             ApiErrorCode::Busy,
-            "this master has too many writes queued, so nothing was written; \
-                                 try again",
+            "this master has too many writes queued, so nothing was written; try again",
         ),
     };
     ApiError::new(code, message)

@@ -87,10 +87,7 @@ impl Jobs {
         let _permit = permit.map_err(|full| {
             ApiError::new(
                 ApiErrorCode::Busy,
-                format!(
-                    "cannot match a target by pillar: {full}; run fewer such commands \
-                                 at once"
-                ),
+                format!("cannot match a target by pillar: {full}; run fewer such commands at once"),
             )
         })?;
 

@@ -196,8 +196,8 @@ fn presence_step(facts: &HistoryFacts) -> HistoryStep {
             None,
             HistoryStepKind::Presence,
             format!(
-                "{minion} was connected to {at}, which is not responding, so it is unknown \
-                     whether the minion is online"
+                "{minion} was connected to {at}, which is not responding, so it is unknown whether \
+                 the minion is online"
             ),
         ),
         (Presentness::Disconnected, Some(since)) => step(
@@ -252,8 +252,8 @@ fn progress_steps(facts: &HistoryFacts) -> Vec<HistoryStep> {
                 Some(since),
                 HistoryStepKind::Accepted,
                 format!(
-                    "{minion} accepted the job and saved it to disk, and is running it or \
-                         about to start"
+                    "{minion} accepted the job and saved it to disk, and is running it or about to \
+                     start"
                 ),
             ),
             presence_step(facts),
@@ -391,8 +391,7 @@ fn remedy(facts: &HistoryFacts) -> Option<String> {
         // Outside a batch, a job is only held back while the minion has yet to finish an older
         // deployment.
         (Progress::Held, _) if !facts.batched => Some(
-            "the minion must finish an older deployment first; find it with `saltern job \
-                  active`"
+            "the minion must finish an older deployment first; find it with `saltern job active`"
                 .into(),
         ),
 

@@ -150,8 +150,8 @@ impl LargeFiles {
             match copied {
                 Ok(()) => tokio::time::sleep(RETENTION).await,
                 Err(error) => {
-                    tracing::warn!(%id, %error, "cannot extract a large file from the repository to serve it to \
-                                 minions; check this master's disk")
+                    tracing::warn!(%id, %error, "cannot extract a large file from the repository \
+                                                 to serve it to minions; check this master's disk")
                 }
             }
         };

@@ -220,8 +220,8 @@ impl FileServer {
         let quota = self.files.consensus().tables().settings().file_recv_bytes_max;
         if quota == 0 {
             return Err(
-                "file uploads from minions are disabled; enable them with `saltern config \
-                        set file_recv_bytes_max BYTES`"
+                "file uploads from minions are disabled; enable them with `saltern config set \
+                 file_recv_bytes_max BYTES`"
                     .into(),
             );
         }

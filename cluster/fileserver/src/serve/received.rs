@@ -148,8 +148,7 @@ fn finish(partial: &Path, id: ObjectId, dest: &Path, minion_dir: &Path) -> io::R
 
     if hasher.finish() != Ok(id) {
         return Err(io::Error::other(
-            "the file changed while it was being uploaded; make a copy and \
-                                 upload that",
+            "the file changed while it was being uploaded; make a copy and upload that",
         ));
     }
 

@@ -26,14 +26,14 @@ pub enum ArchiveWriteError {
     Files(#[from] RepositoryError),
     /// This master has no replicated state yet, so there is nothing to back up.
     #[error(
-        "cannot make a backup: this master has not caught up with its cluster yet; try again, \
-             or use another master"
+        "cannot make a backup: this master has not caught up with its cluster yet; try again, or \
+         use another master"
     )]
     NotBootstrapped,
     /// The receiver stopped reading.
     #[error(
-        "the backup was aborted because its receiver stopped reading; run `saltern snapshot \
-             save` again"
+        "the backup was aborted because its receiver stopped reading; run `saltern snapshot save` \
+         again"
     )]
     ReceiverGone,
 }

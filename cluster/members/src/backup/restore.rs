@@ -82,8 +82,7 @@ pub struct RestoreRequest {
 pub enum RestoreError {
     /// A file cannot be read or written.
     #[error(
-        "cannot restore the backup: {path}: {source}; fix the cause, then run the restore \
-             again"
+        "cannot restore the backup: {path}: {source}; fix the cause, then run the restore again"
     )]
     File {
         /// The file's path.
@@ -101,8 +100,8 @@ pub enum RestoreError {
     },
     /// The archive is intact, but contains data that this build cannot read.
     #[error(
-        "cannot restore {path} with this version of Saltern: {cause}; nothing was written, so \
-             run the restore with the version that made the backup, or a newer one"
+        "cannot restore {path} with this version of Saltern: {cause}; nothing was written, so run \
+         the restore with the version that made the backup, or a newer one"
     )]
     Unreadable {
         /// The archive's path.

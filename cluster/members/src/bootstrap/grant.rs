@@ -65,8 +65,7 @@ pub async fn create_token(
 ) -> Result<(JoinTokenView, LogIndex), ApiError> {
     if !(1..=TOKEN_TTL_MS_MAX).contains(&request.ttl_ms) {
         let message = format!(
-            "invalid lifetime for a join token: {}; use a lifetime above zero and up to \
-                     {}",
+            "invalid lifetime for a join token: {}; use a lifetime above zero and up to {}",
             human_millis(request.ttl_ms),
             human_millis(TOKEN_TTL_MS_MAX)
         );
@@ -292,7 +291,7 @@ async fn admit(
     if current_list.master(master).is_none() {
         let message = format!(
             "master {master} was removed from the master list while it was joining; run \
-                     `saltern-master join` again with a new token"
+             `saltern-master join` again with a new token"
         );
         return Err(ApiError::new(ApiErrorCode::Conflict, message));
     }
@@ -495,8 +494,8 @@ fn signed_master_list(replica: &dyn Replica) -> Result<(Signed<MasterList>, Mast
         ApiError::new(
             ApiErrorCode::Internal,
             format!(
-                "the stored master list is corrupt: {error}; run `saltern \
-                                 doctor`, and please report it"
+                "the stored master list is corrupt: {error}; run `saltern doctor`, and please \
+                 report it"
             ),
         )
     };
@@ -516,8 +515,8 @@ fn state_secret(
     credentials: &Credentials,
 ) -> Result<Zeroizing<[u8; 32]>, ApiError> {
     let Some(ca) = replica.tables().ca() else { return Err(not_bootstrapped()) };
-    let message = "this master has not received the current cluster encryption key yet; try again, or use \
-         another master";
+    let message = "this master has not received the current cluster encryption key yet; try again, \
+                   or use another master";
     credentials.ring.current_secret(&ca).ok_or_else(|| ApiError::new(ApiErrorCode::Busy, message))
 }
 

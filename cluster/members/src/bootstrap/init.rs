@@ -57,8 +57,7 @@ impl fmt::Display for Bootstrapped {
         writeln!(f, "    saltern cluster join-token      # on this master; prints a token")?;
         writeln!(
             f,
-            "    saltern-master join             # on the new master; prompts for the \
-                     token"
+            "    saltern-master join             # on the new master; prompts for the token"
         )?;
         writeln!(
             f,

@@ -55,7 +55,7 @@ pub enum JoinError {
     /// A master's grant contradicts itself or the token.
     #[error(
         "cannot join: the master at {address} sent unusable credentials: {cause}; check that \
-             master with `saltern doctor`, then join again with a new token"
+         master with `saltern doctor`, then join again with a new token"
     )]
     Grant {
         /// The master's address.
@@ -109,8 +109,8 @@ impl fmt::Display for Joined {
         writeln!(f)?;
         writeln!(
             f,
-            "Start this master with the same configuration. It catches up with the \
-                     cluster before it can vote:"
+            "Start this master with the same configuration. It catches up with the cluster before \
+             it can vote:"
         )?;
         write!(f, "{}", super::START_COMMANDS)
     }

@@ -59,8 +59,8 @@ const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 pub enum BootstrapError {
     /// The directory is not empty.
     #[error(
-        "the data directory {dir} is not empty ({found}); move its contents elsewhere, or \
-             choose another `data_dir`"
+        "the data directory {dir} is not empty ({found}); move its contents elsewhere, or choose \
+         another `data_dir`"
     )]
     Occupied {
         /// The data directory.
@@ -70,8 +70,7 @@ pub enum BootstrapError {
     },
     /// The directory or a file in it cannot be used.
     #[error(
-        "cannot use the data directory {dir}: {source}; fix the cause, or choose another \
-             `data_dir`"
+        "cannot use the data directory {dir}: {source}; fix the cause, or choose another `data_dir`"
     )]
     Directory {
         /// The data directory.
@@ -84,8 +83,8 @@ pub enum BootstrapError {
     Credentials(#[from] CredentialsError),
     /// The root key could not be written.
     #[error(
-        "cannot write the root key to {path}: {cause}; no cluster was created, so fix the \
-             cause and run `saltern-master init` again"
+        "cannot write the root key to {path}: {cause}; no cluster was created, so fix the cause \
+         and run `saltern-master init` again"
     )]
     RootKey {
         /// The path of the root key file.

@@ -83,8 +83,8 @@ pub enum RejoinError {
     Pki(#[from] PkiError),
     /// The locally stored master list is not valid.
     #[error(
-        "cannot rejoin: the master list in {dir} is invalid: {cause}; empty the directory and \
-             run `saltern-master join` with a new token"
+        "cannot rejoin: the master list in {dir} is invalid: {cause}; empty the directory and run \
+         `saltern-master join` with a new token"
     )]
     MasterList {
         /// The data directory.
@@ -120,7 +120,7 @@ pub enum RejoinError {
     /// A grant contradicts this master's old credentials or master list.
     #[error(
         "cannot rejoin: {master} sent unusable credentials: {cause}; check that master with \
-             `saltern doctor`, then try again"
+         `saltern doctor`, then try again"
     )]
     Grant {
         /// The granting master's name and address.
@@ -130,8 +130,8 @@ pub enum RejoinError {
     },
     /// A file cannot be written or moved.
     #[error(
-        "cannot rejoin: {path}: {source}; free up disk space or fix the permissions, then run \
-             the same command again"
+        "cannot rejoin: {path}: {source}; free up disk space or fix the permissions, then run the \
+         same command again"
     )]
     File {
         /// The file's path.
@@ -185,8 +185,8 @@ impl fmt::Display for Rejoined {
         writeln!(f)?;
         writeln!(
             f,
-            "Start this master with the same configuration. It catches up with the \
-                     cluster before it can vote:"
+            "Start this master with the same configuration. It catches up with the cluster before \
+             it can vote:"
         )?;
         write!(f, "{}", super::START_COMMANDS)
     }
@@ -317,8 +317,7 @@ async fn obtain_credentials(
         credentials_from_grant(config, identity, grant, old.ca.fingerprint()).map_err(unusable)?;
     if fresh.cluster != old.cluster || master_list.master(fresh.master).is_some() {
         return Err(unusable(format!(
-            "they are for master {} of cluster {}, but a new id in this \
-                                 cluster was expected",
+            "they are for master {} of cluster {}, but a new id in this cluster was expected",
             fresh.master, fresh.cluster
         )));
     }

@@ -31,7 +31,7 @@ pub enum TokenError {
     /// The text is empty.
     #[error(
         "the join token is empty; create one with `saltern cluster join-token` on an existing \
-             master"
+         master"
     )]
     Empty,
     /// The text is too long to be a token.
@@ -54,8 +54,8 @@ pub enum TokenError {
     Damaged,
     /// The token is intact, but has a format that this build does not understand.
     #[error(
-        "cannot decode the join token: {0}; check that this machine runs the same version as \
-             the cluster"
+        "cannot decode the join token: {0}; check that this machine runs the same version as the \
+         cluster"
     )]
     Foreign(CodecError),
 }

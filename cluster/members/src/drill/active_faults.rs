@@ -66,8 +66,8 @@ pub enum LeaseError {
     },
     /// The maximum number of faults is already active.
     #[error(
-        "this master already has the maximum of {FAULTS_MAX} injected faults; use fewer \
-             faults at a time in the drill's scenario"
+        "this master already has the maximum of {FAULTS_MAX} injected faults; use fewer faults at \
+         a time in the drill's scenario"
     )]
     TooManyFaults,
 }

@@ -120,8 +120,8 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
     let mut ready = [0; 1];
     let Some(mut stdout) = child.stdout.take() else {
         return Err(io::Error::other(
-            "cannot freeze this master for a drill: the helper process that \
-                                 resumes it has no standard output, which is a bug",
+            "cannot freeze this master for a drill: the helper process that resumes it has no \
+             standard output, which is a bug",
         ));
     };
 
@@ -133,8 +133,8 @@ pub async fn freeze(duration: Duration) -> io::Result<()> {
             // Without the helper nothing would end the freeze, so do not begin it.
             let _ = child.kill().await;
             return Err(io::Error::other(
-                "cannot freeze this master for a drill: the helper process that \
-                                 resumes it did not start in time",
+                "cannot freeze this master for a drill: the helper process that resumes it did not \
+                 start in time",
             ));
         }
     }

@@ -129,8 +129,8 @@ impl MemberAdmin<'_> {
         let started = self.consensus.clock().monotonic();
         let from = self.consensus.quorum().leader.ok_or_else(|| {
             transfer_error(
-                "the cluster has no leader at the moment; check `saltern cluster \
-                                 status` and try again",
+                "the cluster has no leader at the moment; check `saltern cluster status` and try \
+                 again",
             )
         })?;
         let to = match &request.to {
@@ -319,8 +319,8 @@ impl MemberAdmin<'_> {
             ApiError::new(
                 ApiErrorCode::Internal,
                 format!(
-                    "the stored master list is corrupt: {error}; run `saltern doctor`, and \
-                         please report it"
+                    "the stored master list is corrupt: {error}; run `saltern doctor`, and please \
+                     report it"
                 ),
             )
         })
@@ -344,9 +344,9 @@ impl MemberAdmin<'_> {
             // The change is committed but not signed yet. The leader will get it signed, and the
             // response tells the operator what is still pending.
             Err(MasterListChangeError::Unsigned(error)) => {
-                tracing::warn!(%error, "a change to the master list is committed but not signed yet; the \
-                                 leader will retry, and no action is needed while a majority of \
-                                 the masters is reachable");
+                tracing::warn!(%error, "a change to the master list is committed but not signed \
+                                        yet; the leader will retry, and no action is needed while \
+                                        a majority of the masters is reachable");
                 Ok(())
             }
             Err(MasterListChangeError::Refused(CommandError::Conflict(reason))) => {
@@ -472,8 +472,7 @@ fn transfer_error(reason: &str) -> ApiError {
     ApiError::new(
         ApiErrorCode::Conflict,
         format!(
-            "cannot transfer leadership: {reason}; check `saltern cluster \
-                                 status` and try again"
+            "cannot transfer leadership: {reason}; check `saltern cluster status` and try again"
         ),
     )
 }

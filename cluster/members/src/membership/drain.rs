@@ -265,7 +265,7 @@ async fn hand_over(consensus: &Consensus) {
             tracing::info!(%successor, "transferring leadership before shutting down");
             if let Err(error) = consensus.group().transfer(successor).await {
                 tracing::warn!(%error, "cannot transfer leadership before shutting down; the other \
-                                 masters will elect a new leader, so no action is needed");
+                                        masters will elect a new leader, so no action is needed");
                 return;
             }
 

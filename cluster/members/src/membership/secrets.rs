@@ -228,8 +228,7 @@ pub async fn accept_secret(
     // secret by itself.
     if consensus.tables().ca().is_some_and(|ca| secret_matches_check(secret, &ca.secret_check)) {
         return Err(format!(
-            "cluster encryption key number {epoch} is already in use; no action is \
-                            needed"
+            "cluster encryption key number {epoch} is already in use; no action is needed"
         ));
     }
 
@@ -351,9 +350,9 @@ pub async fn keep_current(consensus: Consensus, credentials: Arc<Credentials>) {
                         confirmed_check = Some(ca.secret_check);
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "cannot record on disk which cluster encryption key is current; \
-                                 retrying, but if this repeats, check the disk of the data \
-                                 directory")
+                        tracing::warn!(%error, "cannot record on disk which cluster encryption key \
+                                                is current; retrying, but if this repeats, check \
+                                                the disk of the data directory")
                     }
                 }
             }
@@ -419,7 +418,8 @@ async fn fetch_from_peers(consensus: &Consensus, credentials: &Credentials) -> F
             return FetchOutcome::Unknown;
         }
 
-        tracing::info!(from = %other, epoch, "received the current cluster encryption key from another master");
+        tracing::info!(from = %other, epoch, "received the current cluster encryption key from \
+                                              another master");
         return FetchOutcome::Held;
     }
 

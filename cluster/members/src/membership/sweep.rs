@@ -56,8 +56,7 @@ pub async fn run(consensus: Consensus, files: Files, credentials: Arc<Credential
         if let Err(cause) = sweep(&consensus, &files, &credentials, &mut absences).await {
             tracing::info!(
                 cause,
-                "cannot complete a change to the cluster's masters or keys yet; \
-                                 retrying"
+                "cannot complete a change to the cluster's masters or keys yet; retrying"
             );
             tokio::time::sleep(SWEEP_INTERVAL * 2).await;
         }
@@ -226,8 +225,8 @@ async fn execute_step(
             Ok(())
         }
         ReconcileStep::Remove(removed) => {
-            tracing::info!(master = %removed, "removing a master from Raft because it is no longer in the \
-                                 master list");
+            tracing::info!(master = %removed, "removing a master from Raft because it is no longer \
+                                               in the master list");
             group.remove(removed).await.map_err(to_message)
         }
         ReconcileStep::SetVoters { voters, why } => {
@@ -331,8 +330,10 @@ async fn hand_over_if_disk_low(consensus: &Consensus) {
         return;
     };
 
-    tracing::warn!(successor = successor.name, reason = %own, "transferring leadership because this master is low on disk \
-                                 space; see runbook/disk-full.md in the documentation");
+    tracing::warn!(successor = successor.name, reason = %own, "transferring leadership because \
+                                                               this master is low on disk space; \
+                                                               see runbook/disk-full.md in the \
+                                                               documentation");
     if let Err(error) = consensus.group().transfer(successor.master).await {
         tracing::warn!(%error, "cannot transfer leadership away from this master, which is low on \
                                 disk space; retrying, but free some space now (see \

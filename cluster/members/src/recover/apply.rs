@@ -76,8 +76,7 @@ impl fmt::Display for Recovered {
         writeln!(f)?;
         writeln!(
             f,
-            "Minions reconnect automatically. Start this master with the same \
-                     configuration:"
+            "Minions reconnect automatically. Start this master with the same configuration:"
         )?;
         writeln!(f, "{}", crate::bootstrap::START_COMMANDS)?;
         writeln!(

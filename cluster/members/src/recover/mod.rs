@@ -64,8 +64,8 @@ pub enum RecoverError {
     Pki(#[from] PkiError),
     /// This master has no replicated data because it never caught up, or no report was given.
     #[error(
-        "cannot recover from this master: it never caught up, so it has no cluster state; \
-             choose another surviving master"
+        "cannot recover from this master: it never caught up, so it has no cluster state; choose \
+         another surviving master"
     )]
     Empty,
     /// The master or a report belongs to a different cluster than the one that was given.
@@ -99,7 +99,7 @@ pub enum RecoverError {
     /// A `--report` argument is not a valid report of a survivor.
     #[error(
         "invalid --report {text:?}: {cause}; pass the whole report line that `saltern-master \
-             recover plan` printed on the other master"
+         recover plan` printed on the other master"
     )]
     InvalidReport {
         /// The start of the rejected text.

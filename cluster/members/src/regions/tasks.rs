@@ -101,7 +101,8 @@ async fn slow_down_timing_if_needed(
                 )
             }
             Err(refused) => {
-                tracing::debug!(%refused, "the switch to a slower timing profile was refused; retrying")
+                tracing::debug!(%refused, "the switch to a slower timing profile was refused; \
+                                           retrying")
             }
         },
         Err(error) => {
@@ -163,7 +164,8 @@ async fn move_leader_to_preferred_region(
     else {
         return;
     };
-    tracing::info!(%successor, region = preferred, "transferring leadership to a master in the preferred region");
+    tracing::info!(%successor, region = preferred, "transferring leadership to a master in the \
+                                                    preferred region");
     if let Err(error) = consensus.group().transfer(successor).await {
         tracing::warn!(%error, "cannot transfer leadership to the preferred region; retrying \
                                 later, and no action is needed unless this repeats");
@@ -243,10 +245,12 @@ pub async fn wait_for_restart_turn(consensus: &Consensus) -> Profile {
             RestartAction::Restart => return consensus.tables().settings().timing,
             RestartAction::HandOver(successor) => {
                 polls = 0;
-                tracing::info!(%successor, "transferring leadership before restarting with a new timing profile");
+                tracing::info!(%successor, "transferring leadership before restarting with a new \
+                                            timing profile");
                 if let Err(error) = consensus.group().transfer(successor).await {
-                    tracing::warn!(%error, "cannot transfer leadership before restarting with a new timing \
-                                 profile; retrying, and no action is needed unless this repeats");
+                    tracing::warn!(%error, "cannot transfer leadership before restarting with a \
+                                            new timing profile; retrying, and no action is needed \
+                                            unless this repeats");
                 }
                 tokio::time::sleep(HAND_OVER_PAUSE).await;
             }

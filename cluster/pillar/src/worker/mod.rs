@@ -89,8 +89,8 @@ impl Workers {
             .take_idle()
             .map_or_else(|| WorkerProcess::start(program, &self.config), Ok)
             .map_err(|error| {
-                tracing::warn!(%error, "cannot start a process to render pillar templates; check this \
-                                 master's task and memory limits");
+                tracing::warn!(%error, "cannot start a process to render pillar templates; check \
+                                        this master's task and memory limits");
                 RenderError::Later(format!(
                     "this master cannot start a process to render pillar templates: {error}; \
                      check its task and memory limits"

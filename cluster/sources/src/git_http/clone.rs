@@ -74,9 +74,8 @@ pub async fn upload_pack(
             .read_to_end(&mut request);
         decompressed.map_err(|error| {
             invalid(format!(
-                "cannot decompress git's gzip-encoded request: {error}; run the git \
-                             command again, and check any proxy in front of the master if this \
-                             persists"
+                "cannot decompress git's gzip-encoded request: {error}; run the git command again, \
+                 and check any proxy in front of the master if this persists"
             ))
         })?;
     }

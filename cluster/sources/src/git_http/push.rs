@@ -289,8 +289,8 @@ fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
     let branch = branch.ok_or_else(|| {
         invalid(format!(
-            "cannot push {reference}: masters accept only branches with valid \
-                                 names, not tags or other refs"
+            "cannot push {reference}: masters accept only branches with valid names, not tags or \
+             other refs"
         ))
     })?;
     Ok((

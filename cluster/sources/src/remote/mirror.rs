@@ -224,10 +224,7 @@ impl Mirror {
 
         // Read both pipes at once, so that git never blocks on a full pipe.
         let mut git = ProcessGroup(command.spawn().map_err(|error| {
-            invalid(format!(
-                "cannot start git: {error}; check that git is installed on the \
-                                 master"
-            ))
+            invalid(format!("cannot start git: {error}; check that git is installed on the master"))
         })?);
         let finished = async {
             let (output, errors) =

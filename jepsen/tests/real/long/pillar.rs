@@ -354,8 +354,8 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
 
     // The removal is refused until the leader has heard from the restarted master again.
     lab.retry(
-        "output=$(saltern cluster remove master-3 --yes 2>&1) && echo \"$output\" | \
-         grep 'could read these secrets, so consider changing them with .saltern secret set.: a, b'",
+        "output=$(saltern cluster remove master-3 --yes 2>&1) && echo \"$output\" | grep 'could \
+         read these secrets, so consider changing them with .saltern secret set.: a, b'",
     )?;
     lab.run(check_secrets_arrive)?;
     lab.run("saltern snapshot save $LAB/archive")?;

@@ -36,7 +36,8 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     shell.run("echo second > $LAB/salt/motd")?;
 
     // While master-3 is down, the commands report that edits are not published.
-    let offline = "file_roots of base: edits are not published, because master master-3, which watches the directories, is not responding";
+    let offline = "file_roots of base: edits are not published, because master master-3, which \
+                   watches the directories, is not responding";
     shell.retry(
         "saltern doctor --no-local | grep 'master-3: members: the master is not responding'",
     )?;
@@ -49,7 +50,10 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
         .retry(&format!("! saltern files update 2> $LAB/errors && grep '{offline}' $LAB/errors"))?;
 
     shell.retry("saltern cluster remove master-3 --yes")?;
-    shell.retry("saltern doctor --no-local | grep 'master-3, which watches the directories, is no longer in the cluster'")?;
+    shell.retry(
+        "saltern doctor --no-local | grep 'master-3, which watches the directories, is no longer \
+         in the cluster'",
+    )?;
 
     // Configuring the directory on another master publishes the edit.
     restart_with_config_line(&mut test_cluster, 1, &file_roots)?;

@@ -216,8 +216,8 @@ impl std::ops::Deref for HostMut {
 
 fn stopped_error() -> FunctionError {
     FunctionError::Failed(
-        "The run was stopped before it finished, because the job was killed or \
-                           its process received a signal"
+        "The run was stopped before it finished, because the job was killed or its process \
+         received a signal"
             .into(),
     )
 }

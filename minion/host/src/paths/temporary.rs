@@ -46,8 +46,7 @@ impl<'a> TemporaryName<'a> {
         match path.strip_prefix("/") {
             Ok(name) if !suffix.contains('/') => Ok(name.into()),
             _ => Err(io::Error::other(format!(
-                "invalid suffix {suffix:?} for a temporary file: it must not \
-                                 contain a slash"
+                "invalid suffix {suffix:?} for a temporary file: it must not contain a slash"
             ))),
         }
     }
@@ -87,8 +86,8 @@ impl TemporaryFile {
         let for_reader = Resolver::machine().trusting(reader);
         for_reader.require_private(
             directory,
-            "That is unsafe for a temporary file; choose another directory, \
-                                 or set runas to that user",
+            "That is unsafe for a temporary file; choose another directory, or set runas to that \
+             user",
         )?;
         let mut parent = Resolver::machine().locate(directory, LastLink::Follow)?;
 

@@ -20,8 +20,7 @@ use std::path::{Path, PathBuf};
 
 /// The advice in the error about an executable that another user can change.
 const RUN_AS_OWNER: &str = "It is unsafe to run such a file as root; set runas or user, or make \
-                            the file and its \
-     directories writable only by root";
+                            the file and its directories writable only by root";
 
 /// The way in which a program uses a path. It determines how the path is checked for unsafe links,
 /// and whether it can be pinned, that is, replaced with a path under `/proc/PID/fd` that cannot be

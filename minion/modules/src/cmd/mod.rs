@@ -75,9 +75,7 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
         (None, None) => split_command_line(&args.required_text("cmd")?).ok_or_else(|| {
             ArgumentError(
-                "cmd contains an unclosed quote; close or escape the quote in the \
-                                 command"
-                    .into(),
+                "cmd contains an unclosed quote; close or escape the quote in the command".into(),
             )
         })?,
     };

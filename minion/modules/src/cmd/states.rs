@@ -200,8 +200,8 @@ fn execute(
     };
     if args.get("user").is_some() && program.runas.is_none() {
         report.warnings.push(
-            "The argument 'user' has no effect, as in Salt. Use 'runas' to run the command \
-                   as another user."
+            "The argument 'user' has no effect, as in Salt. Use 'runas' to run the command as \
+             another user."
                 .into(),
         );
     }

@@ -53,9 +53,8 @@ pub(super) fn unmanaged_paths(
 ) -> Result<Vec<PathBuf>, FunctionError> {
     if host.resolve(dir) == Path::new("/") {
         return Err(FunctionError::Failed(
-            "Refusing to clean the root directory, because that would delete \
-                                 files across the whole host: correct the state's name, or remove \
-                                 `clean`"
+            "Refusing to clean the root directory, because that would delete files across the \
+             whole host: correct the state's name, or remove `clean`"
                 .into(),
         ));
     }

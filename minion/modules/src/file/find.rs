@@ -165,8 +165,7 @@ fn parse_amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), Argume
         .try_fold((0, 1), add);
     sum.ok_or_else(|| {
         ArgumentError(format!(
-            "invalid size or age {given:?}; use a value such as size=+10m or \
-                               mtime=-2d"
+            "invalid size or age {given:?}; use a value such as size=+10m or mtime=-2d"
         ))
     })
 }

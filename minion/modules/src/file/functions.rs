@@ -191,8 +191,7 @@ fn link(host: &HostMut, args: &Args) -> FunctionResult {
     let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
     if !may_replace && host.link(&path).is_some_and(|current| current != Path::new(&target)) {
         return Err(cannot("create the link", path)(
-            "a link with a different target already exists; pass force=True \
-                                 to replace it",
+            "a link with a different target already exists; pass force=True to replace it",
         ));
     }
 

@@ -235,8 +235,7 @@ impl DeclaredRepository {
         let is_bare = args.flag("bare", false)? || args.flag("mirror", false)?;
         if is_bare && rev != "HEAD" {
             return Err(ArgumentError(
-                "rev is not compatible with mirror and bare; remove either rev or \
-                                 those arguments"
+                "rev is not compatible with mirror and bare; remove either rev or those arguments"
                     .into(),
             )
             .into());

@@ -162,8 +162,8 @@ impl<'a> HighCollector<'a> {
                 pairs(&item).pop().unwrap_or((origin.environment.as_str().into(), item));
             let sls = resolve_include(&document.path, &python_str(&name)).ok_or_else(|| {
                 location.error(format!(
-                    "the relative include '{name}' goes beyond the top of the tree; \
-                                 use fewer leading dots"
+                    "the relative include '{name}' goes beyond the top of the tree; use fewer \
+                     leading dots"
                 ))
             })?;
 
@@ -257,8 +257,8 @@ fn parse_declaration(
         None if body.kind() == ValueKind::Map => pairs(body),
         Some(_) | None => {
             return Err(declaration.location.error(format!(
-                "invalid state '{id}': expected module.function, or a mapping from \
-                                module.function to a list of arguments"
+                "invalid state '{id}': expected module.function, or a mapping from module.function \
+                 to a list of arguments"
             )));
         }
     };

@@ -162,8 +162,8 @@ impl StateBody {
         match functions[..] {
             [] => {
                 return Err(self.location.error(format!(
-                    "no function is declared in state '{id}'; write module.function, \
-                                 such as pkg.installed"
+                    "no function is declared in state '{id}'; write module.function, such as \
+                     pkg.installed"
                 )));
             }
             [_] => {}

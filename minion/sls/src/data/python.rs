@@ -167,8 +167,7 @@ fn write_json(
                     ValueKind::Bool | ValueKind::Number => json_dumps(&key, style)?,
                     kind => {
                         return Err(template_error(format!(
-                            "cannot serialize the value as JSON: keys must be strings, not \
-                                 {kind}"
+                            "cannot serialize the value as JSON: keys must be strings, not {kind}"
                         )));
                     }
                 };

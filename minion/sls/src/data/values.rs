@@ -147,8 +147,7 @@ pub(crate) fn check_acyclic(container: &Value, value: &Value) -> Result<(), Erro
 
     match value.kind() {
         _ if same => Err(template_error(
-            "a list or map cannot contain itself; in the template, insert a \
-                                 copy instead",
+            "a list or map cannot contain itself; in the template, insert a copy instead",
         )),
         ValueKind::Map => {
             pairs(value).iter().try_for_each(|(_, inner)| check_acyclic(container, inner))

@@ -207,8 +207,8 @@ impl<'a> YamlLoader<'a> {
                     return Err(error_at(
                         span,
                         format_args!(
-                            "the expanded aliases exceed the limit of {EXPANDED_BYTES_MAX} \
-                                 bytes; use fewer aliases"
+                            "the expanded aliases exceed the limit of {EXPANDED_BYTES_MAX} bytes; \
+                             use fewer aliases"
                         ),
                     ));
                 }

@@ -69,8 +69,7 @@ impl Arguments {
         let value = self.get(position, name).filter(|value| !value.is_undefined());
         value.ok_or_else(|| {
             template_error(format!(
-                "the argument '{name}' of a filter or function is missing or \
-                                 undefined"
+                "the argument '{name}' of a filter or function is missing or undefined"
             ))
         })
     }
@@ -119,8 +118,7 @@ impl Arguments {
 
         self.unread.borrow().first().map_or(Ok(()), |name| {
             Err(template_error(format!(
-                "the argument '{name}' is not supported by this filter or \
-                                 function; remove it"
+                "the argument '{name}' is not supported by this filter or function; remove it"
             )))
         })
     }

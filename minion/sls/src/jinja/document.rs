@@ -88,8 +88,8 @@ impl Document {
     pub(crate) fn entries(&self) -> Result<Vec<(Value, Value)>, Error> {
         if self.data.kind() != ValueKind::Map && self.data.is_true() {
             return Err(self.locate(&[]).error(
-                "the SLS does not render to a dictionary; its top level must \
-                                 consist of `key: value` entries",
+                "the SLS does not render to a dictionary; its top level must consist of `key: \
+                 value` entries",
             ));
         }
         Ok(pairs(&self.data))

@@ -94,8 +94,8 @@ impl Renderer {
         let decrypter = self.0.host.decrypter();
         let decrypter = decrypter.ok_or_else(|| {
             location.error(
-                "cannot decrypt this sops file: only masters decrypt sops, and \
-                                 only in the pillar; move the file to the masters' pillar",
+                "cannot decrypt this sops file: only masters decrypt sops, and only in the pillar; \
+                 move the file to the masters' pillar",
             )
         })?;
         let plain = decrypter.sops(source).map_err(|cause| location.error(cause))?;
@@ -167,10 +167,9 @@ fn decrypt_value(
 fn decrypt_messages(mut text: &str, decrypt_body: DecryptBodyFn<'_>) -> Result<Value, String> {
     let mut plain = Vec::new();
     while let Some((before, rest)) = text.split_once(PGP_BEGIN) {
-        let (body, after) = rest.split_once(PGP_END).ok_or(
-            "gpg: a PGP message is incomplete; add its `-----END PGP \
-                                 MESSAGE-----` line",
-        )?;
+        let (body, after) = rest
+            .split_once(PGP_END)
+            .ok_or("gpg: a PGP message is incomplete; add its `-----END PGP MESSAGE-----` line")?;
         plain.extend(before.bytes());
         plain.extend(decrypt_body(body)?);
         text = after;

@@ -196,8 +196,8 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
         .and_then(|(_, rest)| rest.split_once('`'))
     {
         let message = format!(
-            "`{name}` is undefined; if the importing template defines it, add `with \
-                     context` to the import"
+            "`{name}` is undefined; if the importing template defines it, add `with context` to \
+             the import"
         );
         return Error::new(ErrorKind::Undefined, message);
     }

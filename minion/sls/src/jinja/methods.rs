@@ -85,8 +85,8 @@ pub(super) fn call_python_method(
             parts
                 .ok_or_else(|| {
                     template_error(
-                        "join() needs a list of strings; convert the items first, for \
-                                 example with `| map('string')`",
+                        "join() needs a list of strings; convert the items first, for example with \
+                         `| map('string')`",
                     )
                 })?
                 .join(string)

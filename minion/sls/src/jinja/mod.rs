@@ -503,8 +503,8 @@ impl Renderer {
         // `RENDERERS` is this thread's stack of renderings in progress.
         if RENDERERS.with_borrow(Vec::len) == DEPTH_MAX {
             return Err(at_line(1).error(format!(
-                "templates that render other templates exceed the nesting limit \
-                                 of {DEPTH_MAX}; check for a template that renders itself"
+                "templates that render other templates exceed the nesting limit of {DEPTH_MAX}; \
+                 check for a template that renders itself"
             )));
         }
 

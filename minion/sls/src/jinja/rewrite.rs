@@ -55,8 +55,8 @@ pub(super) fn rewrite(source: &str) -> Result<String, (usize, String)> {
         return Err((
             1,
             format!(
-                "the template exceeds the limit of {BRANCHES_MAX} elif branches; look the \
-                     value up in a map instead"
+                "the template exceeds the limit of {BRANCHES_MAX} elif branches; look the value up \
+                 in a map instead"
             ),
         ));
     }
@@ -285,8 +285,8 @@ impl<'a> Tag<'a> {
             "from" | "import" => {
                 let name_end =
                     find_top_level(tokens, if keyword == "from" { "import" } else { "as" }).ok_or(
-                        "invalid Jinja import; write `import FILE as NAME` or `from FILE \
-                                import NAME`",
+                        "invalid Jinja import; write `import FILE as NAME` or `from FILE import \
+                         NAME`",
                     )?;
                 let template = template_name(&tokens[1..name_end], has_context(tokens));
                 self.with_content(&format!(

@@ -111,8 +111,8 @@ impl Salt {
             .any(Value::is_undefined)
         {
             return Err(template_error(format!(
-                "an argument of {function} is undefined; check the variables that \
-                                 the template passes to it"
+                "an argument of {function} is undefined; check the variables that the template \
+                 passes to it"
             )));
         }
 

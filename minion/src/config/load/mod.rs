@@ -71,8 +71,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
         None => id_from_hostname(hostname).ok_or_else(|| {
             invalid(
                 "id",
-                &"it cannot be derived from the host name; set `id` in the \
-                                 minion's configuration",
+                &"it cannot be derived from the host name; set `id` in the minion's configuration",
             )
         })?,
     };
@@ -89,8 +88,8 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
             return Err(invalid(
                 "master",
                 &format!(
-                    "{address} has port 0; use the master's port, which is \
-                          {SESSION_PORT_DEFAULT} by default"
+                    "{address} has port 0; use the master's port, which is {SESSION_PORT_DEFAULT} \
+                     by default"
                 ),
             ));
         }
@@ -258,8 +257,8 @@ fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
 fn parse_mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
     let Value::String(name) = name else {
         return Err(format!(
-            "{name} is not the name of a function; use a name such as \
-                            network.ip_addrs in mine_functions"
+            "{name} is not the name of a function; use a name such as network.ip_addrs in \
+             mine_functions"
         ));
     };
 

@@ -138,7 +138,7 @@ impl Findings {
                     )
                 }
                 (0, 0, 0, 1..) => "You can switch: everything that these minions use is built in. \
-                                 Other minions may need salt_bridge: true."
+                                   Other minions may need salt_bridge: true."
                     .into(),
                 (0, 0, 0, 0) => "You can switch: everything is built in.".into(),
             };

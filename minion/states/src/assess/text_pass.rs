@@ -43,8 +43,8 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
                 PILLAR_TREE,
                 &exposure.location,
                 format!(
-                    "'{}' decides who gets {}, but a minion can forge its grains; target by \
-                         minion id or label instead",
+                    "'{}' decides who gets {}, but a minion can forge its grains; target by minion \
+                     id or label instead",
                     exposure.target, exposure.sls
                 ),
             );
@@ -79,8 +79,8 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
             STATE_TREE,
             location,
             format!(
-                "built-in states and functions keep using the built-in {function}, not this \
-                     custom version"
+                "built-in states and functions keep using the built-in {function}, not this custom \
+                 version"
             ),
         );
     }
@@ -172,8 +172,8 @@ fn scan_file(
                 Exposed,
                 tree,
                 &at(tag.line),
-                "a grain decides what is rendered here, but a minion can forge \
-                                 its grains; use the minion id or a label for confidential data",
+                "a grain decides what is rendered here, but a minion can forge its grains; use the \
+                 minion id or a label for confidential data",
             );
         }
     }

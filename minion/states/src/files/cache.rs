@@ -153,7 +153,7 @@ impl Drop for ObjectCache {
             && let Err(error) = self.trim()
         {
             tracing::warn!(%error, "cannot remove old files from the file cache {}; check the \
-                                 directory's permissions", self.dir.display());
+                                    directory's permissions", self.dir.display());
         }
     }
 }

@@ -92,8 +92,8 @@ impl Masters for SocketMasters {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
                         return Err(
-                            "the minion stopped before it responded, so the function may or \
-                                 may not have run; call it again if that is safe"
+                            "the minion stopped before it responded, so the function may or may \
+                             not have run; call it again if that is safe"
                                 .into(),
                         );
                     }
@@ -141,9 +141,8 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
         match with_address(data_dir, UnixListener::bind) {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::error!(%error, "cannot create the socket {FILE} in the data directory, \
-                                 so jobs \
-                                 cannot fetch files or pillar; retrying")
+                tracing::error!(%error, "cannot create the socket {FILE} in the data directory, so \
+                                         jobs cannot fetch files or pillar; retrying")
             }
         }
         tokio::time::sleep(BIND_RETRY_DELAY).await;

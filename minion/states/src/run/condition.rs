@@ -47,8 +47,8 @@ pub(super) fn succeeds(
         Err(FunctionError::Failed(cause)) => {
             tracing::warn!(
                 cause = secrets.mask(&cause),
-                "cannot run the command of an onlyif, unless or check_cmd \
-                                 condition; check the command and its user"
+                "cannot run the command of an onlyif, unless or check_cmd condition; check the \
+                 command and its user"
             );
             Ok(None)
         }

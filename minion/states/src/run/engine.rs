@@ -489,8 +489,7 @@ impl saltern_sls::Host for TemplateHost {
     fn call(&self, call: Invocation) -> Result<Value, saltern_sls::Error> {
         let host = HOST.with_borrow(Weak::upgrade).ok_or_else(|| {
             saltern_sls::Error::other(
-                "a template called a function after its state run had ended; this \
-                                 is a bug",
+                "a template called a function after its state run had ended; this is a bug",
             )
         })?;
         if !TrialRendering::allows_call(&host.run_data(), &call.function) {

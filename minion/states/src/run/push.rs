@@ -24,15 +24,13 @@ pub(super) fn push(
     )?;
     let masters = masters.ok_or_else(|| {
         failed(
-            "cp.push needs a master; run it without --local on a minion that \
-                                 is connected to one",
+            "cp.push needs a master; run it without --local on a minion that is connected to one",
         )
     })?;
     let path = args.required_text("path")?;
     if !path.starts_with('/') || path.split('/').any(|name| name == "..") {
         return Err(ArgumentError(format!(
-            "invalid path {path:?}: it must be absolute and must not contain \
-                                 `..`"
+            "invalid path {path:?}: it must be absolute and must not contain `..`"
         ))
         .into());
     }

@@ -178,8 +178,7 @@ impl Engine {
         let unsupported = UNSUPPORTED_ARGUMENTS.iter().filter(is_set);
         problems.fatal.extend(unsupported.map(|key| {
             refuse(format!(
-                "the global argument '{key}' is not supported; remove it from the \
-                                 state"
+                "the global argument '{key}' is not supported; remove it from the state"
             ))
         }));
 

@@ -180,8 +180,7 @@ impl JobFollower {
     /// master. Returns the event that reports this.
     fn handle_broken_stream(&mut self, cause: String, session: &mut Session) -> FollowEvent {
         let cause = format!(
-            "cannot follow the job on {}: {cause}; trying the \
-                             next master",
+            "cannot follow the job on {}: {cause}; trying the next master",
             session.client.server()
         );
         session.client.skip_current_server();

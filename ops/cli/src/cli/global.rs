@@ -128,8 +128,8 @@ impl GlobalOptions {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
             let message = format!(
-                "--server or SALTERN_SERVER lists {count} addresses; specify between 1 \
-                         and {SERVERS_MAX}"
+                "--server or SALTERN_SERVER lists {count} addresses; specify between 1 and \
+                 {SERVERS_MAX}"
             );
             return Err(CliError::Usage(message));
         }

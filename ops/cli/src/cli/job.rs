@@ -26,7 +26,7 @@ pub enum JobCommand {
     /// List jobs, newest first
     #[command(
         after_help = "Examples:\n  saltern job list --limit 20 -o table\n  saltern job list \
-                            --failed --minion web-2 --since 12h"
+                      --failed --minion web-2 --since 12h"
     )]
     List {
         /// The maximum number of jobs to list

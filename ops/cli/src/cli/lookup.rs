@@ -78,7 +78,7 @@ pub fn parse_time(text: &str) -> Result<LogicalTime, String> {
     micros.map(LogicalTime::from_unix_micros).ok_or_else(|| {
         format!(
             "invalid time {text:?}; use a duration such as 12h, a date such as 2026-11-23, or \
-                 '2026-11-23 18:00'"
+             '2026-11-23 18:00'"
         )
     })
 }

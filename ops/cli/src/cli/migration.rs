@@ -114,15 +114,15 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
 
     if assessment.sls == 0 {
         screen.error(
-            "no SLS files found in the state tree; pass the directories that are listed \
-                      in Salt's file_roots",
+            "no SLS files found in the state tree; pass the directories that are listed in Salt's \
+             file_roots",
         )?;
         return Ok(EXIT_NO_MATCH);
     }
     if !assessment.ready && arguments.site.pillar_root.is_empty() {
         screen.warn(
-            "the tree was assessed with an empty pillar, which may cause failures; pass \
-                     the pillar directory with --pillar-root",
+            "the tree was assessed with an empty pillar, which may cause failures; pass the pillar \
+             directory with --pillar-root",
         )?;
     }
 
@@ -220,8 +220,8 @@ async fn run_and_parse<T: DeserializeOwned>(
     let unusable = |error: &dyn std::error::Error| CliError::Input {
         path: minion_program(),
         cause: format!(
-            "{error}; this command needs the package saltern-minion in the same \
-                        version as `saltern`"
+            "{error}; this command needs the package saltern-minion in the same version as \
+             `saltern`"
         ),
     };
 

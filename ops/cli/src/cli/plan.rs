@@ -134,8 +134,7 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         Ok(()) => show_changes(&command, PlanId { jid, within: None }, session).await,
         Err(CliError::Interrupted(code)) => {
             session.screen.note(&format!(
-                "\nThe job continues to run. To see its results, run: saltern job \
-                                 show {jid}"
+                "\nThe job continues to run. To see its results, run: saltern job show {jid}"
             ))?;
             Ok(code)
         }

@@ -141,8 +141,8 @@ fn read_value(name: &str) -> Result<String, CliError> {
     };
     let text = read.map_err(|error| {
         CliError::Usage(format!(
-            "cannot read the secret from standard input: {error}; the value \
-                                 must be text, so encode binary data as base64"
+            "cannot read the secret from standard input: {error}; the value must be text, so \
+             encode binary data as base64"
         ))
     })?;
 

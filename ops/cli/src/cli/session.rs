@@ -93,8 +93,8 @@ impl Session {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {
             let message = format!(
-                "cannot ask for confirmation because stdin is not a terminal; pass --yes \
-                         to confirm: {question}"
+                "cannot ask for confirmation because stdin is not a terminal; pass --yes to \
+                 confirm: {question}"
             );
             return Err(CliError::Usage(message));
         }

@@ -92,8 +92,7 @@ pub async fn run(
             let mut client = global.client(entropy)?;
             if file.exists() && !force {
                 let message = format!(
-                    "{} already exists; choose another file name, or pass --force to \
-                             overwrite it",
+                    "{} already exists; choose another file name, or pass --force to overwrite it",
                     file.display()
                 );
                 return Err(CliError::Usage(message));

@@ -214,8 +214,7 @@ impl Arguments {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
             CliError::Usage(format!(
-                "invalid --batch-wait {wait_s}; specify a number of seconds, 0 or \
-                                 more"
+                "invalid --batch-wait {wait_s}; specify a number of seconds, 0 or more"
             ))
         })?;
         let wait_ms = cast::millis(wait);

@@ -114,7 +114,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
         let cause = format!(
             "{error}; salt-call needs the program saltern-minion, so install the package \
-                     saltern-minion"
+             saltern-minion"
         );
         CliError::Input { path: program.clone(), cause }
     })?;

@@ -80,8 +80,7 @@ pub async fn kill_leader_during_burst(
         if index == job_count / 2 {
             states.start_applying(narrator).await?;
             let process = cluster.fleet.masters[leader].process.take().context(
-                "cannot kill the demo's leader because it is not running; this is \
-                                 a bug",
+                "cannot kill the demo's leader because it is not running; this is a bug",
             )?;
             narrator.print_line(&format!(
                 "kill -9 {} ({})",

@@ -284,16 +284,16 @@ async fn wait_until_links_are_measured(cluster: &Cluster) -> anyhow::Result<Clus
     };
 
     tokio::time::timeout(MEASUREMENT_TIMEOUT, poll).await.context(
-        "timed out waiting for the demo's masters to measure the latency between them; \
-                  the machine may be overloaded, so try again",
+        "timed out waiting for the demo's masters to measure the latency between them; the machine \
+         may be overloaded, so try again",
     )
 }
 
 fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result<String> {
-    let leader = status.leader.as_ref().context(
-        "the demo cluster has no leader; the machine may be overloaded, \
-                                 so try again",
-    )?;
+    let leader = status
+        .leader
+        .as_ref()
+        .context("the demo cluster has no leader; the machine may be overloaded, so try again")?;
     let master = cluster.fleet.masters.iter().find(|master| master.name == *leader);
     master
         .map(|master| master.region.clone())

@@ -121,8 +121,7 @@ impl StatesDemo {
                 && read(root, "reloads").lines().count() == 1;
             ensure!(
                 is_exact,
-                "demo check failed: the plan was not applied exactly once in {}; \
-                               this is a bug",
+                "demo check failed: the plan was not applied exactly once in {}; this is a bug",
                 root.display()
             );
         }

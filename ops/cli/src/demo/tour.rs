@@ -28,10 +28,8 @@ pub async fn run_tour(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> any
 /// Waits until every master has all minion keys as accepted, and prints the count for each master.
 async fn show_keys(cluster: &mut Cluster, narrator: &mut DemoNarrator) -> anyhow::Result<()> {
     narrator.print_line("");
-    narrator.print_line(
-        "The minion keys were accepted on master-1 and replicated to every \
-                         master:",
-    );
+    narrator
+        .print_line("The minion keys were accepted on master-1 and replicated to every master:");
 
     let minions = cluster.fleet.minions.len();
     for master_index in 0..cluster.fleet.masters.len() {
@@ -152,8 +150,7 @@ pub fn print_next_steps(cluster: &Cluster, narrator: &mut DemoNarrator) {
     let cli = cluster.fleet.binaries().cli.display().to_string();
     narrator.print_line("");
     narrator.print_line(
-        "The cluster is still running, with a new leader. Try these commands in \
-                         another terminal:",
+        "The cluster is still running, with a new leader. Try these commands in another terminal:",
     );
     narrator.print_line(&format!("  export SALTERN_SERVER={}", cluster.fleet.server_list()));
     narrator.print_line(&format!("  {cli} cluster status"));

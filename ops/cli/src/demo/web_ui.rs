@@ -65,7 +65,7 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<WebLogin> {
     let cookie = cookie.with_context(|| {
         format!(
             "the web UI at https://{host}/ui/ rejected the master's own token; this is a bug: \
-                 {login_response}"
+             {login_response}"
         )
     })?;
     let get = format!(

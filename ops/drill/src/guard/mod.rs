@@ -91,8 +91,8 @@ pub enum AbortReason {
     },
     /// A fault or change could not be undone. The string describes which.
     #[error(
-        "cannot confirm that the drill's changes were undone: {0}; check the cluster with \
-             `saltern doctor`"
+        "cannot confirm that the drill's changes were undone: {0}; check the cluster with `saltern \
+         doctor`"
     )]
     Undo(String),
     /// A step of the scenario could not be performed. The string names the step and the error.
@@ -100,8 +100,8 @@ pub enum AbortReason {
     Action(String),
     /// The cluster was unhealthy before any fault was injected. The string describes the problem.
     #[error(
-        "the cluster was unhealthy before any fault was injected: {0}; fix this, then repeat \
-             the drill"
+        "the cluster was unhealthy before any fault was injected: {0}; fix this, then repeat the \
+         drill"
     )]
     Steady(String),
     /// The operator interrupted the drill.

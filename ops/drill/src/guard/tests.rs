@@ -250,7 +250,8 @@ fn abort_reasons_have_messages_with_their_figures() {
     for (reason, expected) in [
         (
             AbortReason::WriteGap { gap_ms: 9, objective_ms: 4 },
-            "no write was acknowledged for 9 ms, which is more than twice the scenario's objective of 4 ms",
+            "no write was acknowledged for 9 ms, which is more than twice the scenario's objective \
+             of 4 ms",
         ),
         (quorum, "too few voters are healthy: 1 of 3, and a majority is 2 (unhealthy: m1, m3)"),
         (

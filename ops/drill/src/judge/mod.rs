@@ -362,8 +362,7 @@ fn check_revocations(notes: &[Note]) -> (Option<u64>, Vec<String>) {
             });
             if has_returned {
                 violations.push(format!(
-                    "minion {minion} returned a result for job {jid} although its key \
-                                 was rejected"
+                    "minion {minion} returned a result for job {jid} although its key was rejected"
                 ));
             }
         }
@@ -392,8 +391,7 @@ fn other_violations(notes: &[Note]) -> Vec<String> {
         if let Note::Restored { differs, .. } = note {
             violations.extend(differs.iter().map(|difference| {
                 format!(
-                    "the cluster restored from the backup differs from the original: \
-                                 {difference}"
+                    "the cluster restored from the backup differs from the original: {difference}"
                 )
             }));
         }

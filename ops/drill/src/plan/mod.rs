@@ -279,7 +279,7 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     if !cluster.drills_allowed {
         refused.push(
             "drills are disabled on this cluster; enable them with `saltern config set \
-                   drills_allowed true`"
+             drills_allowed true`"
                 .into(),
         );
     }
@@ -288,8 +288,7 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
     }
     if !cluster.quorum || cluster.leader.is_none() {
         refused.push(
-            "the cluster has no quorum, so a drill cannot start; check `saltern cluster \
-                      status`"
+            "the cluster has no quorum, so a drill cannot start; check `saltern cluster status`"
                 .into(),
         );
     }
@@ -334,8 +333,8 @@ fn unmet_preconditions(scenario: &Scenario, cluster: &ClusterFacts) -> Vec<Strin
             |age| format!("the newest is {} h old", age / 3_600),
         );
         refused.push(format!(
-            "the scenario needs a scheduled backup from the last {hours} h, but \
-                              {age}; see how-to/backup.md in the documentation"
+            "the scenario needs a scheduled backup from the last {hours} h, but {age}; see \
+             how-to/backup.md in the documentation"
         ));
     }
 

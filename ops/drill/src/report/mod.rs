@@ -290,8 +290,7 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
 
     if let Some(reason) = aborted {
         actions.push(format!(
-            "The drill was aborted: {reason}. Find the cause before you run it \
-                              again."
+            "The drill was aborted: {reason}. Find the cause before you run it again."
         ));
     }
 

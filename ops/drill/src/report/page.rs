@@ -155,7 +155,8 @@ fn recovery(findings: &Findings) -> Markup {
                         (percentile_row("time a minion had no master", spread))
                     }
                     @if let Some(spread) = findings.round_trip_ms {
-                        (percentile_row("time for a test job to return from all canary minions", spread))
+                        (percentile_row("time for a test job to return from all canary \
+                                         minions", spread))
                     }
                 }
             }

@@ -398,8 +398,7 @@ fn check_action(action: &Action) -> Result<(), String> {
     {
         let known = [&["at_ms"][..], required, optional].concat().join(", ");
         return Err(format!(
-            "the key {extra} does not apply to this action; the valid keys are \
-                            {known}"
+            "the key {extra} does not apply to this action; the valid keys are {known}"
         ));
     }
 

@@ -113,8 +113,8 @@ pub enum FleetError {
     Relay(#[from] RelayError),
     /// No set of ports is free at this address.
     #[error(
-        "cannot find enough free ports on {0}; stop the programs that listen there, or try \
-             again in a moment"
+        "cannot find enough free ports on {0}; stop the programs that listen there, or try again \
+         in a moment"
     )]
     Ports(Ipv4Addr),
 }
@@ -328,8 +328,8 @@ impl Fleet {
         let fingerprint = stdout.split_whitespace().find(is_fingerprint);
         fingerprint.map(str::to_owned).ok_or_else(|| {
             let cause = format!(
-                "`saltern-master init` did not print a CA fingerprint, which is a \
-                                 bug; its output was: {stdout}"
+                "`saltern-master init` did not print a CA fingerprint, which is a bug; its output \
+                 was: {stdout}"
             );
             ProcessError::Failed { name: master.name.clone(), cause }.into()
         })

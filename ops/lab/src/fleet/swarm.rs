@@ -150,8 +150,8 @@ impl Swarm {
                     Ok(SwarmLine::Done(done)) => drop(reply_sender.send(Ok(done))),
                     Ok(SwarmLine::Error(cause)) => drop(reply_sender.send(Err(cause))),
                     Err(error) => eprintln!(
-                        "ignoring a line from saltern-swarm that cannot be parsed, \
-                                 {line:?}: {error}"
+                        "ignoring a line from saltern-swarm that cannot be parsed, {line:?}: \
+                         {error}"
                     ),
                 }
             }

@@ -239,8 +239,8 @@ async fn forward_packets(core: Arc<SwitchCore>, devices: Vec<File>) {
         match device.try_clone().and_then(Receiver::from_file_unchecked) {
             Ok(reader) => drop(readers.spawn(read_packets(Arc::clone(&core), from, reader))),
             Err(error) => {
-                tracing::error!(%error, "cannot poll a TUN device; the simulated network stops forwarding \
-                                 packets");
+                tracing::error!(%error, "cannot poll a TUN device; the simulated network stops \
+                                         forwarding packets");
                 return;
             }
         }
@@ -271,7 +271,8 @@ async fn read_packets(core: Arc<SwitchCore>, from: usize, device: Receiver) {
                 Ok(count) => core.enqueue(from, &packet[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    tracing::debug!(from, %error, "cannot read from a TUN device of the simulated network; retrying");
+                    tracing::debug!(from, %error, "cannot read from a TUN device of the simulated \
+                                                   network; retrying");
                     tokio::time::sleep(Duration::from_millis(10)).await;
                     break;
                 }

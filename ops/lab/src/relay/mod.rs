@@ -73,8 +73,7 @@ pub enum RelayError {
     Thread(std::io::Error),
     /// Two endpoints have the same source address, so the relay could not tell them apart.
     #[error(
-        "two simulated hosts connect from the same address {0}; assign a separate address to \
-             each"
+        "two simulated hosts connect from the same address {0}; assign a separate address to each"
     )]
     SameSource(IpAddr),
 }
@@ -214,8 +213,8 @@ async fn relay_all(
             }
             Err(error) => {
                 eprintln!(
-                    "the relay that simulates network latency cannot accept connections on \
-                           {}: {error}",
+                    "the relay that simulates network latency cannot accept connections on {}: \
+                     {error}",
                     endpoint.relay_address
                 )
             }

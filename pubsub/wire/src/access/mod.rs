@@ -114,8 +114,8 @@ pub enum AccessError {
     Token,
     /// The string is not a valid token name.
     #[error(
-        "invalid token name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, \
-             '.', '_', '@' and '-'"
+        "invalid token name {0:?}; use 1 to {NAME_BYTES_MAX} characters from a-z, A-Z, 0-9, '.', \
+         '_', '@' and '-'"
     )]
     Name(String),
     /// An operator's grant has no pattern of the named kind, so it would allow nothing.
@@ -127,7 +127,7 @@ pub enum AccessError {
     /// The grant has patterns of the named kind, but its role does not use them.
     #[error(
         "a token with the role {0} cannot have patterns for {1}; remove them, or use the role \
-             operator"
+         operator"
     )]
     PatternsNotAllowed(Role, &'static str),
     /// The grant has more than [`PATTERNS_MAX`] patterns of the named kind.
@@ -148,8 +148,7 @@ pub enum AccessError {
     Regex(String),
     /// The patterns of the named kind are together too expensive to compile or match.
     #[error(
-        "the token's patterns for {0} are too complex: they need {1}; use fewer or simpler \
-             patterns"
+        "the token's patterns for {0} are too complex: they need {1}; use fewer or simpler patterns"
     )]
     Cost(&'static str, OverBudget),
     /// A push pattern is malformed.
@@ -271,7 +270,7 @@ pub enum Denied {
     /// An operator submitted a job that targets no minion.
     #[error(
         "{who} is not allowed to submit a job that matches no minions; target at least one \
-             accepted minion"
+         accepted minion"
     )]
     NoTargets {
         /// The name of the caller.

@@ -54,7 +54,8 @@ fn an_invalid_grant_is_refused() {
         (operator(&[&long], &["*"]), "1 to 128"),
         (
             operator(&["*"], &many),
-            "65 patterns for targets exceed the limit of 64 for a token; use fewer, broader patterns",
+            "65 patterns for targets exceed the limit of 64 for a token; use fewer, broader \
+             patterns",
         ),
         (
             Grant { role: Role::Admin, ..operator(&[], &["*"]) },

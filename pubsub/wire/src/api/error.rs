@@ -51,22 +51,17 @@ impl ApiErrorCode {
     /// Returns general advice for the operator on how to fix an error of this category.
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Invalid => {
-                "correct the request; /v1/openapi.json describes what the API \
-                              accepts"
-            }
+            Self::Invalid => "correct the request; /v1/openapi.json describes what the API accepts",
             Self::Denied => {
                 "send a valid API token (create one with `saltern token create`), or use a \
                  master's Unix socket"
             }
             Self::Forbidden => {
-                "ask an admin for a token whose role and permissions allow this \
-                                request"
+                "ask an admin for a token whose role and permissions allow this request"
             }
             Self::NotFound => "check the name or id against the list of existing objects",
             Self::NoMatch => {
-                "use a target that matches accepted minions; `saltern minion list` \
-                              shows them"
+                "use a target that matches accepted minions; `saltern minion list` shows them"
             }
             Self::NoQuorum => {
                 "nothing was written; try again, or run `saltern cluster status` to see which \
@@ -78,8 +73,7 @@ impl ApiErrorCode {
             }
             Self::Busy => "retry after the time in the Retry-After header, or use another master",
             Self::Conflict => {
-                "check the current state, and retry only if the request still \
-                               applies"
+                "check the current state, and retry only if the request still applies"
             }
             Self::Internal => "check this master's log, and use another master in the meantime",
         }

@@ -17,14 +17,14 @@ use std::ops::Range;
 pub enum ArchiveError {
     /// The file does not begin with the magic string.
     #[error(
-        "the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a \
-             file written by `saltern snapshot save`"
+        "the file is not a Saltern backup (it does not begin with \"saltern archive\"); use a file \
+         written by `saltern snapshot save`"
     )]
     NotAnArchive,
     /// The archive was written by a newer program, in a format that this build cannot read.
     #[error(
         "the backup has format version {found}, but this program only reads up to version \
-             {FORMAT}; use a newer version of Saltern"
+         {FORMAT}; use a newer version of Saltern"
     )]
     Newer {
         /// The format version found in the archive.
@@ -40,8 +40,7 @@ pub enum ArchiveError {
     },
     /// The file ends before its end section is complete.
     #[error(
-        "the backup is truncated at byte {at}, in {place}; copy it again or use another \
-             backup"
+        "the backup is truncated at byte {at}, in {place}; copy it again or use another backup"
     )]
     Truncated {
         /// The length of the file, in bytes.
@@ -51,8 +50,8 @@ pub enum ArchiveError {
     },
     /// Extra bytes follow the end section.
     #[error(
-        "the backup has unexpected data after its end at byte {at}; copy it again or use \
-             another backup"
+        "the backup has unexpected data after its end at byte {at}; copy it again or use another \
+         backup"
     )]
     TrailingBytes {
         /// The offset in bytes at which the file should end.
@@ -62,7 +61,7 @@ pub enum ArchiveError {
     /// cluster wrote it.
     #[error(
         "the backup's signature is invalid: {0}; the file may have been tampered with, so use \
-             another backup"
+         another backup"
     )]
     Seal(String),
 }

@@ -35,8 +35,7 @@ pub struct Sealer {
 pub enum UnsealError {
     /// The input is too short to hold a nonce and an authentication tag.
     #[error(
-        "an encrypted secret is corrupt: its length in bytes is {len}, but must be at least \
-             29"
+        "an encrypted secret is corrupt: its length in bytes is {len}, but must be at least 29"
     )]
     TooShort {
         /// The length of the input, in bytes.

@@ -62,8 +62,8 @@ pub enum SealError {
     },
     /// The frame would be too long to send.
     #[error(
-        "a broadcast message of {len} bytes exceeds the limit of {max} bytes, so the master \
-             did not broadcast it"
+        "a broadcast message of {len} bytes exceeds the limit of {max} bytes, so the master did \
+         not broadcast it"
     )]
     TooLarge {
         /// The length that the frame would have, in bytes.
@@ -217,8 +217,7 @@ impl fmt::Debug for FrameSealer {
 pub enum OpenError {
     /// The frame is too short to hold a header, a tag and a signature.
     #[error(
-        "the broadcast message is truncated: its length in bytes is {len}, but must be at \
-             least 105"
+        "the broadcast message is truncated: its length in bytes is {len}, but must be at least 105"
     )]
     TooShort {
         /// The length of the frame, in bytes.
@@ -227,7 +226,7 @@ pub enum OpenError {
     /// The frame exceeds the size limit.
     #[error(
         "a broadcast message of {len} bytes exceeds the limit of {max} bytes, so this minion \
-             discarded it; the master resends missed jobs"
+         discarded it; the master resends missed jobs"
     )]
     TooLarge {
         /// The length of the frame, in bytes.
@@ -257,8 +256,8 @@ pub enum OpenError {
     },
     /// The frame's signature was not made by the master.
     #[error(
-        "the broadcast message was not signed by master {master}; it is corrupt or forged, \
-             and was discarded"
+        "the broadcast message was not signed by master {master}; it is corrupt or forged, and was \
+         discarded"
     )]
     Forged {
         /// The master that should have signed.

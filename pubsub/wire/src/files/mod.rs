@@ -49,8 +49,7 @@ pub enum FormatError {
     Malformed(&'static str),
     /// The content was crafted for a SHA-1 collision.
     #[error(
-        "a file's content matches a known SHA-1 collision attack; remove the file from the \
-             tree"
+        "a file's content matches a known SHA-1 collision attack; remove the file from the tree"
     )]
     Collision,
 }

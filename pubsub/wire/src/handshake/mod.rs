@@ -75,14 +75,14 @@ pub enum HandshakeError {
     },
     /// The master's certificate was not issued by the CA that the master presented.
     #[error(
-        "the master's certificate was not issued by the cluster CA: {0}; that master may be \
-             an impostor, so check `master` in the minion's configuration"
+        "the master's certificate was not issued by the cluster CA: {0}; that master may be an \
+         impostor, so check `master` in the minion's configuration"
     )]
     NotCertified(SignatureError),
     /// The master has the right CA, but belongs to another cluster.
     #[error(
-        "the master belongs to cluster {found}, but this minion belongs to cluster \
-             {expected}; check `master` in the minion's configuration"
+        "the master belongs to cluster {found}, but this minion belongs to cluster {expected}; \
+         check `master` in the minion's configuration"
     )]
     WrongCluster {
         /// The minion's cluster.
@@ -104,8 +104,8 @@ pub enum HandshakeError {
     },
     /// The peer's handshake signature was not made by the identity key that it claimed.
     #[error(
-        "the {role} did not prove that it owns the key {claimed}; it may be an impostor, so \
-             the connection was refused"
+        "the {role} did not prove that it owns the key {claimed}; it may be an impostor, so the \
+         connection was refused"
     )]
     Forged {
         /// The peer's role, `master` or `minion`.
@@ -115,8 +115,8 @@ pub enum HandshakeError {
     },
     /// A message was modified in transit, or is not a handshake message.
     #[error(
-        "cannot decrypt handshake message {step}: it was altered in transit, or the peer is \
-             not a Saltern program"
+        "cannot decrypt handshake message {step}: it was altered in transit, or the peer is not a \
+         Saltern program"
     )]
     Tampered {
         /// The number of the handshake message, from 1 to 3.

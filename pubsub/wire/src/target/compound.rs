@@ -29,8 +29,7 @@ pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetEr
     match parser.peek() {
         None => Ok(node),
         Some(word) => Err(word.unexpected(
-            "'and', 'or' or the end of the target; use ? to match a space \
-                                 inside a value",
+            "'and', 'or' or the end of the target; use ? to match a space inside a value",
         )),
     }
 }

@@ -148,8 +148,7 @@ pub enum TargetError {
     },
     /// The regular expression does not compile.
     #[error(
-        "invalid regular expression {expression:?} at position {position} of the target: \
-             {cause}"
+        "invalid regular expression {expression:?} at position {position} of the target: {cause}"
     )]
     Regex {
         /// The text of the regular expression.

@@ -19,8 +19,8 @@ pub const MASK: &str = "(secret)";
 /// The error for a value whose lists and mappings nest too deeply. It holds the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a value exceeds the limit of {0} levels of nested lists and mappings; flatten it, or \
-         pass it as a string"
+    "a value exceeds the limit of {0} levels of nested lists and mappings; flatten it, or pass it \
+     as a string"
 )]
 pub struct TooDeep(usize);
 

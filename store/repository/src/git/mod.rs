@@ -259,8 +259,8 @@ impl GitRepository {
         git.command.args(options).arg(&pack);
         run(git, feed, &mut stdout, |reason| {
             RepositoryError::Refused(format!(
-                "git rejected the received objects: {reason}; run `git fsck` in \
-                                 the repository that they came from"
+                "git rejected the received objects: {reason}; run `git fsck` in the repository \
+                 that they came from"
             ))
         })?;
         let name: ObjectId = String::from_utf8_lossy(&stdout)

@@ -31,8 +31,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "files_revisions",
-        "The number of revisions that jobs can use, across all \
-                                 environments. The label `tree` is `files` or `pillar`",
+        "The number of revisions that jobs can use, across all environments. The label `tree` is \
+         `files` or `pillar`",
         usable,
     );
     registry.register(
@@ -52,9 +52,8 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
 
     registry.register(
         "files_resets",
-        "The number of times that this master has discarded its git \
-                                 repository because it was corrupt. The label `tree` is `files` \
-                                 or `pillar`",
+        "The number of times that this master has discarded its git repository because it was \
+         corrupt. The label `tree` is `files` or `pillar`",
         resets,
     );
 }

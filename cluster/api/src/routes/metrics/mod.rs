@@ -169,8 +169,7 @@ fn register_raft(registry: &mut Registry, api: &Api) {
     register_gauge(
         registry,
         "raft_term",
-        "The current Raft term on this master. It increases with every \
-                                 leader election",
+        "The current Raft term on this master. It increases with every leader election",
         quorum.term,
     );
     register_gauge(
@@ -365,8 +364,7 @@ fn register_process(registry: &mut Registry) {
     version.get_or_create(&VersionLabel { version: env!("CARGO_PKG_VERSION") }).set(1);
     registry.register(
         "build_info",
-        "The version of this master, in the label `version`. The value is \
-                                 always 1",
+        "The version of this master, in the label `version`. The value is always 1",
         version,
     );
 

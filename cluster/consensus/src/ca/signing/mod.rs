@@ -83,8 +83,8 @@ pub async fn finish_signature(
 ) -> Result<PartialSignature, CaError> {
     let Some(nonces) = consensus.signer().take_nonces(requester, finish.number) else {
         return Err(CaError::Rejected(
-            "refused to finish a CA signature that this master has not \
-                                 started, or has forgotten after a restart; try again"
+            "refused to finish a CA signature that this master has not started, or has forgotten \
+             after a restart; try again"
                 .into(),
         ));
     };
@@ -204,8 +204,8 @@ impl Coordinator<'_> {
             SigningRound { key, holders, commitments: &commitments, message }.aggregate(&parts);
         if let Err(error @ ThresholdError::WrongPart(signer)) = &signed {
             tracing::warn!(%error, "a master returned an invalid part of a CA signature; retrying \
-                                 with other masters; if this repeats, check that master with \
-                                 `saltern doctor`");
+                                    with other masters; if this repeats, check that master with \
+                                    `saltern doctor`");
             *self.failures.entry(*signer).or_default() += 1;
         }
 
@@ -231,8 +231,7 @@ impl Coordinator<'_> {
                     _ = signers.insert(holder, response)
                 }
                 Ok(_) => errors.push(format!(
-                    "master {holder}: it sent a malformed response to the signing \
-                                 request"
+                    "master {holder}: it sent a malformed response to the signing request"
                 )),
                 Err(cause) => errors.push(format!("master {holder}: {cause}")),
             }

@@ -295,8 +295,8 @@ impl<'a> PlanBuilder<'a> {
         if self.situation.reachable.contains(&subject.id) {
             let minions = self.situation.minions.get(&subject.id).copied().unwrap_or(0);
             self.steps.push(format!(
-                "{name} shuts down automatically, disconnecting {}; minions \
-                               reconnect to other masters",
+                "{name} shuts down automatically, disconnecting {}; minions reconnect to other \
+                 masters",
                 minion_count(minions)
             ));
 
@@ -368,8 +368,8 @@ impl<'a> PlanBuilder<'a> {
             minion_count(minions)
         ));
         self.steps.push(format!(
-            "{name} remains a member; you can then stop it, or return it to service \
-                           with `saltern cluster undrain {name}`"
+            "{name} remains a member; you can then stop it, or return it to service with `saltern \
+             cluster undrain {name}`"
         ));
         self.update_record(|record| record.state = MasterState::Draining);
     }

@@ -166,8 +166,8 @@ impl MembershipView<'_> {
             let fallback =
                 self.group.voters.iter().find(|id| **id != removed && self.reachable.contains(id));
             let successor = best_successor(self).or(fallback.copied()).ok_or(
-                "the leader was removed from the master list, but no other voter \
-                                 is reachable to take over",
+                "the leader was removed from the master list, but no other voter is reachable to \
+                 take over",
             )?;
             return Ok(Some(ReconcileStep::HandOver {
                 successor,

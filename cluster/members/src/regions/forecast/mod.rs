@@ -73,8 +73,7 @@ pub enum LossError {
     Empty,
     /// This item is not `region:NAME`, `zone:NAME` or a master's name.
     #[error(
-        "invalid choice of masters to lose {0:?}; use region:NAME, zone:NAME or a master's \
-             name"
+        "invalid choice of masters to lose {0:?}; use region:NAME, zone:NAME or a master's name"
     )]
     Malformed(String),
     /// No master matches the named region, zone or master.
@@ -217,7 +216,7 @@ pub fn note_on_files(
     (!names.is_empty()).then(|| {
         format!(
             "Masters that are missing file revisions: {}. {consequence}, and pushes may be \
-                 refused.",
+             refused.",
             names.join(", ")
         )
     })
@@ -245,8 +244,8 @@ fn notes(
     }
 
     if after.quorum && leader_lost && after.candidates.len() > 1 {
-        let election_note = "The next leader cannot be predicted: it is the voter whose election timer expires \
-             first.";
+        let election_note = "The next leader cannot be predicted: it is the voter whose election \
+                             timer expires first.";
         let has_preferred_leader = after.leader.is_some();
         notes.push(match has_preferred_leader {
             true => format!(

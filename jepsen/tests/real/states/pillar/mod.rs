@@ -200,7 +200,8 @@ fn pillar_can_be_targeted(lab: &PillarLab) -> Result<()> {
     lab.check_output(
         &lab.as_operator("a", "--function test.ping --target '*'", ping),
         0,
-        &["targeting by pillar requires permission to read the pillar: a is not allowed to run pillar.items"],
+        &["targeting by pillar requires permission to read the pillar: a is not allowed to run \
+           pillar.items"],
     )?;
     let seen = lab.check_output(&lab.as_operator("b", both, ping), 0, &["minion-2:"])?;
     ensure!(!seen.contains("minion-1"), "{seen}");

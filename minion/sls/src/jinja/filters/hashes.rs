@@ -50,8 +50,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     add_filter(environment, &["base64_decode"], |value, _| {
         let decoded = crate::data::yaml::decode_base64(&python_str(&value)).ok_or_else(|| {
             template_error(
-                "base64_decode: the input is not valid Base64; check the value \
-                                 that the template passes to this filter",
+                "base64_decode: the input is not valid Base64; check the value that the template \
+                 passes to this filter",
             )
         })?;
 

@@ -83,10 +83,7 @@ pub(in crate::jinja) fn random_string(host: &dyn Host, arguments: &Arguments) ->
     let drawn: Option<String> =
         (0..arguments.number(0, "length", 20)).map(|_| pick_random(host, &alphabet)).collect();
     drawn.map(Value::from).ok_or_else(|| {
-        template_error(
-            "cannot generate a random string: the set of allowed characters \
-                                 is empty",
-        )
+        template_error("cannot generate a random string: the set of allowed characters is empty")
     })
 }
 

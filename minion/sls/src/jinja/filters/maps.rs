@@ -221,8 +221,7 @@ fn update_nested_key(
     while let Some(key) = keys.next() {
         let map = current.downcast_object::<Map>().ok_or_else(|| {
             template_error(format!(
-                "cannot set the key '{key}' of '{path}': its parent is not a \
-                                 dictionary"
+                "cannot set the key '{key}' of '{path}': its parent is not a dictionary"
             ))
         })?;
         let old = map.get(&key.into()).filter(|old| !old.is_none());

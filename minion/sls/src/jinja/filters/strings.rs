@@ -40,8 +40,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             .as_str()
             .ok_or_else(|| {
                 template_error(
-                    "the filter indent needs a string; convert the value first, for \
-                                 example with `| string`",
+                    "the filter indent needs a string; convert the value first, for example with \
+                     `| string`",
                 )
             })?
             .to_owned()

@@ -219,7 +219,7 @@ impl Peer for SaltCallbacks<'_> {
         let host = host.ok_or_else(|| {
             format!(
                 "{} is not available here: it needs Salt's own daemons, or a minion that is \
-                     connected to masters",
+                 connected to masters",
                 call.function
             )
         })?;

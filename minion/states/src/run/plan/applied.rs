@@ -89,8 +89,8 @@ impl AppliedRecord {
             && let Err(error) = after.save(data_dir)
         {
             tracing::warn!(%error, "cannot record this state run, so later plans may report drift \
-                                 as \
-                                 an intended change; check that the data directory is writable");
+                                    as an intended change; check that the data directory is \
+                                    writable");
         }
     }
 

@@ -173,10 +173,7 @@ impl Engine {
         // Record the start before the first change, so that a crash cannot lead to a second
         // attempt.
         AppliedRecord::record_job_durably(&self.data_dir, begun_key, jid).map_err(|error| {
-            format!(
-                "{REFUSED}cannot record the plan in the minion's data directory: \
-                                 {error}"
-            )
+            format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
         })?;
         let returned = self.apply_and_record(low, lock, Some(guard));
         if returned.retcode == 0 && !self.host.is_stopped() {
@@ -211,8 +208,8 @@ impl Engine {
                 AppliedRecord::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
             {
                 return Err(format!(
-                    "{REFUSED}the newer deployment {newer} has already run on this \
-                                 minion; no action is needed"
+                    "{REFUSED}the newer deployment {newer} has already run on this minion; no \
+                     action is needed"
                 ));
             }
             AppliedRecord::update(&self.data_dir, |applied| applied.record_job(scope_key, jid));

@@ -105,10 +105,7 @@ impl TryFrom<Map> for Check {
         Ok(Self {
             probe,
             within: duration.ok_or_else(|| {
-                format!(
-                    "{name}: invalid duration {within} for `within`; use a form such \
-                                 as 5s"
-                )
+                format!("{name}: invalid duration {within} for `within`; use a form such as 5s")
             })?,
         })
     }
@@ -202,8 +199,7 @@ impl HttpProbe {
         let (body, status) = stdout.rsplit_once('\n').unwrap_or(("", &stdout));
         if status.parse() != Ok(self.status.unwrap_or(200)) {
             return Err(format!(
-                "unexpected HTTP status {status} from the URL that this check \
-                                requests"
+                "unexpected HTTP status {status} from the URL that this check requests"
             ));
         }
 

@@ -162,8 +162,7 @@ impl StateTest {
                 ..test_case_from(
                     &self.path,
                     &name,
-                    Err("this step needs a host to apply states to; run without \
-                                 --render-only"
+                    Err("this step needs a host to apply states to; run without --render-only"
                         .into()),
                 )
             };
@@ -209,8 +208,8 @@ impl StateTest {
         for unwanted in lacks {
             let result = find(unwanted).map_or(Ok(()), |state| {
                 Err(format!(
-                    "the state should be absent according to the test's `lacks`, but {} \
-                             declares it",
+                    "the state should be absent according to the test's `lacks`, but {} declares \
+                     it",
                     state.location
                 ))
             });
@@ -272,10 +271,7 @@ impl Engine {
         let test: Option<StateTest> = serde_json::from_value(data).map_err(Error::other)?;
         let test = test.filter(|test| test.render.is_some() || test.needs_host());
         let test = test.ok_or_else(|| {
-            Error::other(
-                "the test file has no expectations; add a render, apply or check \
-                                 section",
-            )
+            Error::other("the test file has no expectations; add a render, apply or check section")
         })?;
         Ok(StateTest { path: path.into(), ..test })
     }

@@ -70,8 +70,8 @@ impl Engine {
             names.iter().find(|name| !files.iter().any(|path| sls_of(path) == **name))
         {
             return Err(failed(format!(
-                "no *{TEST_SUFFIX} file found next to the SLS '{name}'; create \
-                                 one, or leave out that SLS"
+                "no *{TEST_SUFFIX} file found next to the SLS '{name}'; create one, or leave out \
+                 that SLS"
             )));
         }
         Ok([(environment, names)].into())

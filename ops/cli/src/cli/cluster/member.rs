@@ -197,8 +197,8 @@ async fn submit_change(
     }
 
     Err(CliError::Usage(
-        "cannot apply the change because the master list keeps changing; check \
-                         `saltern cluster status` and try again"
+        "cannot apply the change because the master list keeps changing; check `saltern cluster \
+         status` and try again"
             .into(),
     ))
 }

@@ -72,8 +72,8 @@ pub enum ClusterCommand {
     /// removed master are not undone.
     #[command(
         after_help = "Examples:\n  saltern cluster drain m3 && saltern cluster remove m3\n  \
-                            saltern cluster remove m3 --since 7d   # m3 was compromised: list the \
-                            changes made through it"
+                      saltern cluster remove m3 --since 7d   # m3 was compromised: list the \
+                      changes made through it"
     )]
     Remove {
         /// The master to remove, and the options for the change

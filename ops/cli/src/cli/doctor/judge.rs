@@ -246,17 +246,15 @@ fn is_voter(member: &MemberStatus) -> bool {
 fn judge_member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
-        let text = format!(
-            "the master is quarantined and no longer takes part in the cluster: \
-                            {cause}"
-        );
+        let text =
+            format!("the master is quarantined and no longer takes part in the cluster: {cause}");
         return Finding::error(
             "members",
             name,
             text,
             format!(
                 "run `saltern-master rejoin` on {name}, then start the master; see \
-                     runbook/master-died.md in the documentation"
+                 runbook/master-died.md in the documentation"
             ),
         );
     }
@@ -312,8 +310,8 @@ fn judge_revisions(member: &MemberStatus) -> Option<Finding> {
             name,
             text,
             format!(
-                "fix this error on {name}, which then fetches the missing files \
-                     automatically; see runbook/files-lag.md in the documentation"
+                "fix this error on {name}, which then fetches the missing files automatically; see \
+                 runbook/files-lag.md in the documentation"
             ),
         )
     } else if files.missing > 0 {
@@ -444,8 +442,8 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
         let remedy = format!(
-            "fix the cause, or set `backup_dir` on {answered_by} to another directory; \
-                     see how-to/backup.md in the documentation"
+            "fix the cause, or set `backup_dir` on {answered_by} to another directory; see \
+             how-to/backup.md in the documentation"
         );
         return Some(Finding::error(
             "backups",
@@ -463,8 +461,8 @@ fn judge_backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
                 answered_by,
                 text,
                 format!(
-                    "check the directory {} and the log of {answered_by}; see \
-                         how-to/backup.md in the documentation",
+                    "check the directory {} and the log of {answered_by}; see how-to/backup.md in \
+                     the documentation",
                     backup.dir
                 ),
             )
@@ -547,8 +545,7 @@ pub fn judge_outside(probes: &[MasterProbe], server: &str) -> Option<Finding> {
             "ports",
             "cluster",
             text,
-            "run `saltern doctor` on a master to check the masters' ports, \
-                                 certificates and clocks",
+            "run `saltern doctor` on a master to check the masters' ports, certificates and clocks",
         )
     })
 }
@@ -560,9 +557,9 @@ fn judge_certificate(master: &MasterProbe) -> Option<Finding> {
     Some(match master.certificate.as_ref()? {
         Err(cause) => {
             let remedy = format!(
-                "the master belongs to another cluster or was initialised again; run \
-                          `saltern cluster remove {name}`, then join it again; see \
-                          runbook/certificate.md in the documentation"
+                "the master belongs to another cluster or was initialised again; run `saltern \
+                 cluster remove {name}`, then join it again; see runbook/certificate.md in the \
+                 documentation"
             );
             Finding::error(
                 "certificates",
@@ -665,7 +662,7 @@ pub fn judge_local(local: &LocalMeasurements, status: &ClusterStatus) -> Vec<Fin
             free / (1 << 20)
         );
         let remedy = "free disk space, or keep jobs for less time with `saltern config set \
-             keep_jobs_seconds 3600`; see runbook/disk-full.md in the documentation";
+                      keep_jobs_seconds 3600`; see runbook/disk-full.md in the documentation";
         findings.push(match percent {
             0..FREE_ERROR_PERCENT => Finding::error("disk", here, text, remedy),
             FREE_ERROR_PERCENT..FREE_WARNING_PERCENT => {

@@ -28,9 +28,8 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
             CHECK,
             master,
             error,
-            "fix this pillar error, because the affected minions cannot run \
-                                 states until their pillar renders; check the result with \
-                                 `saltern pillar show MINION`",
+            "fix this pillar error, because the affected minions cannot run states until their \
+             pillar renders; check the result with `saltern pillar show MINION`",
         )
     };
     let mut findings: Vec<Finding> = errors.iter().map(broken).collect();

@@ -111,8 +111,8 @@ pub(super) async fn run(
     screen.note(page.text().trim_end())?;
     if !prepared.plan.refused.is_empty() {
         screen.error(
-            "the drill was not started because a safety check failed; see the NOT \
-                      ALLOWED lines above",
+            "the drill was not started because a safety check failed; see the NOT ALLOWED lines \
+             above",
         )?;
         return Ok(EXIT_GUARDRAIL);
     }
@@ -279,8 +279,8 @@ fn confirm_cluster_id(
         }
         None => {
             let message = format!(
-                "cannot ask for confirmation because stdin is not a terminal; to \
-                                 run the drill, pass --confirm {cluster}"
+                "cannot ask for confirmation because stdin is not a terminal; to run the drill, \
+                 pass --confirm {cluster}"
             );
             return Err(CliError::Usage(message));
         }
@@ -291,9 +291,9 @@ fn confirm_cluster_id(
     }
 
     Err(CliError::Usage(format!(
-        "the drill was not started because {given:?} does not match the \
-                                 cluster id {cluster}; check that this is the right cluster, and \
-                                 enter at least {CONFIRM_DIGITS_MIN} digits of its id"
+        "the drill was not started because {given:?} does not match the cluster id {cluster}; \
+         check that this is the right cluster, and enter at least {CONFIRM_DIGITS_MIN} digits of \
+         its id"
     )))
 }
 
@@ -397,8 +397,7 @@ async fn upload_report(clients: &MasterClients, report: &Report, screen: &mut Sc
         {
             // Stderr may be closed.
             let _ = screen.warn(&format!(
-                "cannot store the drill report on {name}: {error}; the local copy \
-                                 is not affected"
+                "cannot store the drill report on {name}: {error}; the local copy is not affected"
             ));
         }
     }

@@ -81,8 +81,7 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
                 screen.write_data(&format!("# {file}\n{text}\n"))?;
             }
             screen.note(
-                "To install these units, run the command again with --write \
-                         /etc/systemd/system.",
+                "To install these units, run the command again with --write /etc/systemd/system.",
             )?;
         }
         Some(dir) => {

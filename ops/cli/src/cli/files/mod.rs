@@ -145,8 +145,8 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             let page = Environments(fetch_environments(session).await?);
             if page.0.is_empty() && session.screen.format().is_human_readable() {
                 session.screen.note(
-                    "There are no environments yet. Upload a state tree with `saltern files \
-                           push DIR`.",
+                    "There are no environments yet. Upload a state tree with `saltern files push \
+                     DIR`.",
                 )?;
             }
             session.screen.show(&page)?;

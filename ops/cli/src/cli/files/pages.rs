@@ -142,8 +142,7 @@ impl Printable for FileDiffOutput {
         for change in &self.0 {
             text += &format!("{}: {}\n", paint(HEAD, &sanitize(&change.path)), summary(change));
             let diff = change.diff.as_deref().unwrap_or(
-                "(no diff shown: the file is binary or too large, or too many files \
-                            changed)",
+                "(no diff shown: the file is binary or too large, or too many files changed)",
             );
             for line in diff.lines() {
                 let style = match line.chars().next() {

@@ -32,7 +32,7 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The arguments of `saltern top`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "Example:\n  saltern top --every 5s\n\n\
-                  Press q to quit, r to refresh, and the arrow keys to scroll.")]
+                        Press q to quit, r to refresh, and the arrow keys to scroll.")]
 pub struct TopArguments {
     /// The interval between refreshes
     #[arg(

@@ -75,8 +75,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("manage.versions", "show the version of each minion"),
     (
         "mine.get",
-        "TARGET FUNCTION [tgt_type=glob]: show the values that minions published to the \
-                  mine",
+        "TARGET FUNCTION [tgt_type=glob]: show the values that minions published to the mine",
     ),
     ("pillar.show_pillar", "MINION [pillarenv=]: show a minion's pillar, with secrets masked"),
     ("state.event", "[TAG] [count=N] [pretty=True]: print events as they happen"),
@@ -202,8 +201,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
         let message = format!(
-            "'{runner}' is not available; run `salt-run --help` to list the \
-                               supported runners"
+            "'{runner}' is not available; run `salt-run --help` to list the supported runners"
         );
         return Err(CliError::Usage(message));
     }

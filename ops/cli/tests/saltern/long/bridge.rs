@@ -264,7 +264,8 @@ old";
 
     // Offline, `assess` finds a template that Salt renders differently and an unsupported state.
     let expected = [
-        "other.sls:2: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt has \"range(0, 2)\"",
+        "other.sls:2: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt \
+         has \"range(0, 2)\"",
         "Refused\n  unseen.sls:1: state 'a': the state function 'event.send'",
         "same data in 2 renderings",
     ];

@@ -116,15 +116,13 @@ fn build_script(steps: &[Step]) -> String {
     // The logs of the masters and minions are left only if the script ends before the clean-up.
     let mut script = format!(
         "exec 2>&1\n\
-         set -e\n\
-         trap 'tail -n 15 \"$TMPDIR\"/*/*.log 2>/dev/null || true' EXIT\n\
+         set -e\ntrap 'tail -n 15 \"$TMPDIR\"/*/*.log 2>/dev/null || true' EXIT\n\
          ip link set lo up\n\
          ops/setup() {{ :; }}\n\
          cargo() {{ :; }}\n\
          sleep() {{\n\
-             ((++sleeps < {SLEEPS_MAX})) || {{ echo 'the wait timed out'; exit 1; }}\n\
-             command sleep \"$1\"\n\
-         }}\n"
+         ((++sleeps < {SLEEPS_MAX})) || {{ echo 'the wait timed out'; exit 1; }}\n\
+         command sleep \"$1\"\n}}\n"
     );
 
     for (index, step) in steps.iter().enumerate() {

@@ -52,8 +52,8 @@ pub enum ThresholdError {
     Protocol(String),
     /// The partial signature of this master does not match its share.
     #[error(
-        "master {0} sent an invalid partial signature; if this repeats, remove that master \
-             with `saltern cluster remove`"
+        "master {0} sent an invalid partial signature; if this repeats, remove that master with \
+         `saltern cluster remove`"
     )]
     WrongPart(MasterId),
 }
