@@ -137,7 +137,10 @@ async fn plan_and_apply(
     // A refused plan is submitted too, so that the command fails with the master's own error
     // message and exit code.
     let mut response = submit_change(&mut request, plan, session).await?;
-    let applied_plan = response.plan.clone();
+
+    // If a response was lost, the repeated request finds the change made and has no steps left.
+    let was_repeated = response.plan.steps.is_empty() && plan.refused.is_none();
+    let applied_plan = if was_repeated { plan.clone() } else { response.plan.clone() };
 
     // Poll with dry runs until the change is complete, and report each new reason for waiting.
     let mut last_reported = None;
