@@ -237,6 +237,11 @@ impl RevisionListing {
             .map(|(path, _)| path.as_str())
     }
 
+    /// Estimates the size of the API representation of `path`, in bytes.
+    fn view_bytes(&self, path: &str) -> usize {
+        VIEW_BYTES + path.len() + self.modes.links.get(path).map_or(0, String::len)
+    }
+
     /// Returns the API representation of the file or directory at `path`, or `None` if there is
     /// none.
     fn view(&self, path: &str) -> Option<FileView> {
@@ -247,6 +252,7 @@ impl RevisionListing {
             size: self.checked.sizes.get(&entry.id).copied(),
             mode,
             id: entry.id,
+            link: self.modes.links.get(path).cloned(),
         })
     }
 }
@@ -269,7 +275,7 @@ fn list_page(
         .filter(|path| top.is_empty() || *path == top || path.starts_with(&below))
     {
         page.extend(all.view(path));
-        page_bytes += path.len() + VIEW_BYTES;
+        page_bytes += all.view_bytes(path);
         if page_bytes >= PAGE_BYTES_MAX {
             break;
         }
@@ -327,7 +333,8 @@ fn diff_page(
         page.push(FileChange { path: path.into(), old, new, diff });
 
         // A change contains its path three times: in itself, and in the old and the new file.
-        page_bytes += 3 * (path.len() + VIEW_BYTES);
+        let old_bytes = older.as_ref().map_or(0, |all| all.view_bytes(path));
+        page_bytes += 3 * newer.view_bytes(path).max(old_bytes);
         if page_bytes >= PAGE_BYTES_MAX {
             break;
         }

@@ -181,6 +181,12 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> FunctionResu
         let is_chosen = (args.non_empty("include_pat").is_none() || included.matches(&path)?)
             && !excluded.matches(&path)?;
         if !entry.is_dir && is_chosen {
+            // A broken link has no content. As in Salt, it does not stop the other files.
+            if entry.link.is_some() && host.tree().file(saltenv, &path)?.is_none() {
+                copied.push(false.into());
+                continue;
+            }
+
             host.create_dirs(dest.parent().unwrap_or(&dest))?;
             copied.push(copy(
                 host,

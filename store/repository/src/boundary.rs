@@ -15,6 +15,7 @@
 //! therefore makes the read fail instead of redirecting it.
 
 use rustix::fs::{Dir, Mode, OFlags};
+use saltern_wire::files::Modes;
 use saltern_wire::target::Glob;
 use std::cell::OnceCell;
 use std::ffi::OsString;
@@ -112,6 +113,32 @@ impl<'a> Boundary<'a> {
             }
         }
         Ok(names)
+    }
+
+    /// Returns the target of the symlink at `path`, which is relative to the boundary's root, if
+    /// `keep_symlinks` should reproduce it as a link. Returns `None` for anything else.
+    ///
+    /// As in Salt's `roots` backend, a link that leads out of the root is not reproduced, and its
+    /// target's content is copied instead. Salt resolves a target that begins with `..` from the
+    /// link itself instead of from its directory, so such a link may lead one level further.
+    pub fn kept_link(&self, path: impl AsRef<Path>) -> Option<String> {
+        let link = self.root.join(path);
+        let target = fs::read_link(&link).ok()?;
+        let target = Modes::link_target(target.as_os_str().as_encoded_bytes())?;
+        let start = if target.starts_with("..") { link.as_path() } else { link.parent()? };
+
+        let mut destination = PathBuf::new();
+        for component in start.join(target).components() {
+            if component == Component::ParentDir {
+                destination.pop();
+            } else {
+                destination.push(component);
+            }
+        }
+
+        // The destination of a broken link has no real path.
+        let real = destination.canonicalize().unwrap_or(destination);
+        real.starts_with(&self.root).then(|| target.to_owned())
     }
 
     /// Returns whether `path`, which is relative to the boundary's root, matches an ignored glob.

@@ -35,7 +35,7 @@ const WALK_TIMEOUT: Duration = Duration::from_secs(300);
 const ENTRIES_MAX: usize = 2 * TREE_FILES_MAX;
 
 /// The maximum size of a tree's list of file modes, in bytes. Besides its path, each line has up to
-/// four digits, a space and a line break.
+/// four digits, a space and a line break. The lines of symbolic links count towards the same limit.
 const MODES_BYTES_MAX: usize = TREE_PATHS_BYTES_MAX + 6 * TREE_FILES_MAX;
 
 /// The resources that one walk through a file tree has used so far.
@@ -110,6 +110,12 @@ impl Budget {
             ));
         }
 
+        self.charge_path(path)
+    }
+
+    /// Counts the length of `path`, which is kept in memory, against this budget. Fails with
+    /// `Refused` if all paths together are too long.
+    pub(crate) fn charge_path(&mut self, path: &str) -> Result<(), RepositoryError> {
         self.path_bytes += path.len();
         if self.path_bytes > TREE_PATHS_BYTES_MAX {
             return refuse(format!(
@@ -183,16 +189,21 @@ pub(crate) fn read_modes(
     id: ObjectId,
 ) -> Result<Modes, RepositoryError> {
     let content = read_as(repository, id, ObjectKind::Blob)?;
-    if content.len() > MODES_BYTES_MAX
-        || content.iter().filter(|byte| **byte == b'\n').count() > TREE_FILES_MAX
-    {
+    check_modes_size(&content)?;
+    Ok(Modes::parse(&content)?)
+}
+
+/// Fails with `Refused` if `content`, an encoded list of file modes, exceeds the limits.
+pub(crate) fn check_modes_size(content: &[u8]) -> Result<(), RepositoryError> {
+    let lines = content.iter().filter(|byte| **byte == b'\n').count();
+    if content.len() > MODES_BYTES_MAX || lines > TREE_FILES_MAX {
         return refuse(
-            "the push's list of file modes is longer than the largest allowed tree needs; list \
-             each file only once"
+            "the list of file modes is longer than the largest allowed tree needs; list each file \
+             only once, and replace some symbolic links with files"
                 .into(),
         );
     }
-    Ok(Modes::parse(&content)?)
+    Ok(())
 }
 
 /// Reads the content of the object `id`, which must be of `kind`.

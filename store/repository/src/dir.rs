@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Like Salt's `roots` backend, this includes files that git would ignore, nested clones and empty
-//! directories. Symlinks are followed as far as [`crate::boundary`] allows. `.git` is left out
-//! silently. Dangling links, sockets, pipes and devices are left out with a note.
+//! directories. Symlinks are followed as far as [`crate::boundary`] allows, and are also listed
+//! with the file modes. `.git` is left out silently. Sockets, pipes and devices are left out with a
+//! note, and a dangling link gets a note, too.
 
 use crate::boundary::{Boundary, LinkPolicy, open_in, open_real};
 use crate::budget::Budget;
@@ -44,6 +45,8 @@ pub struct Directory {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scan {
     top: Arc<Nodes>,
+    /// The targets of the symlinks that `keep_symlinks` reproduces, by the link's path.
+    links: Arc<BTreeMap<String, String>>,
     /// One message for each path that was left out, with the reason.
     pub notes: Vec<String>,
 }
@@ -145,11 +148,12 @@ impl Directory {
             boundary,
             budget,
             ancestors: Vec::new(),
+            links: BTreeMap::new(),
             notes: Vec::new(),
         };
         let top = scanner.scan_dir("", &directory.into())?;
         scanner.notes.sort();
-        Ok(Scan { top: Arc::new(top), notes: scanner.notes })
+        Ok(Scan { top: Arc::new(top), links: Arc::new(scanner.links), notes: scanner.notes })
     }
 
     /// Computes the git object ids of everything in `scan`. Files that have not changed since the
@@ -160,11 +164,8 @@ impl Directory {
     pub fn hash(&self, scan: &Scan, before: Option<&Hashed>) -> Result<Hashed, RepositoryError> {
         let mut objects = Objects::default();
         let files = self.hash_dir(&self.boundary()?, "", &scan.top, before, &mut objects)?.id;
-        let modes = if objects.modes.0.is_empty() {
-            None
-        } else {
-            Some(objects.draft.add(objects.modes.to_object())?)
-        };
+        objects.modes.links.clone_from(&scan.links);
+        let modes = objects.draft.add_modes(&objects.modes)?;
         Ok(Hashed { root: Root { files, modes }, objects })
     }
 
@@ -274,7 +275,7 @@ impl Directory {
         let kind =
             if fingerprint.mode & 0o100 == 0 { EntryKind::File } else { EntryKind::Executable };
         if fingerprint.mode != kind.default_mode() {
-            objects.modes.0.insert(path.clone(), fingerprint.mode);
+            objects.modes.permissions.insert(path.clone(), fingerprint.mode);
         }
 
         objects.ids.insert(fingerprint, id);
@@ -332,6 +333,8 @@ struct Scanner<'a> {
     budget: Budget,
     /// The inodes of the current directory and its ancestors, for detecting symlink loops.
     ancestors: Vec<(u64, u64)>,
+    /// The targets of the symlinks that `keep_symlinks` reproduces, by the link's path.
+    links: BTreeMap<String, String>,
     notes: Vec<String>,
 }
 
@@ -381,6 +384,9 @@ impl Scanner<'_> {
     ) -> Result<Option<Node>, RepositoryError> {
         let examined = self.examine(path, directory, name);
         self.budget.charge_entry(path, matches!(examined, Ok(ExaminedEntry::Directory(_))))?;
+        if let Some(target) = self.links.get(path) {
+            self.budget.charge_path(target)?;
+        }
 
         match examined {
             Ok(ExaminedEntry::Directory(inner)) => {
@@ -390,9 +396,12 @@ impl Scanner<'_> {
                 self.budget.add_bytes(path, fingerprint.size)?;
                 return Ok(Some(Node::File(fingerprint)));
             }
-            Ok(ExaminedEntry::Other) => self.notes.push(format!(
-                "{path} was skipped because it is neither a regular file nor a directory"
-            )),
+            Ok(ExaminedEntry::Other) => {
+                self.links.remove(path);
+                self.notes.push(format!(
+                    "{path} was skipped because it is neither a regular file nor a directory"
+                ));
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.notes.push(dangling_link_note(path))
             }
@@ -403,11 +412,19 @@ impl Scanner<'_> {
     }
 
     /// Examines `name` in `directory`, which appears at `path` in the tree. A symlink is followed
-    /// if it leads to an allowed location.
-    fn examine(&self, path: &str, directory: &OwnedFd, name: &str) -> io::Result<ExaminedEntry> {
+    /// if it leads to an allowed location, and is added to the list of links.
+    fn examine(
+        &mut self,
+        path: &str,
+        directory: &OwnedFd,
+        name: &str,
+    ) -> io::Result<ExaminedEntry> {
         let mut stat = rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
         let mut target = None;
         if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
+            if let Some(kept) = self.boundary.kept_link(path) {
+                self.links.insert(path.to_owned(), kept);
+            }
             let real = self.boundary.resolve(path)?;
             stat = rustix::fs::lstat(&real)?;
             target = Some(real);

@@ -1,5 +1,6 @@
 //! Builds git objects in memory, and stores them in one write.
 
+use crate::budget::check_modes_size;
 use crate::engine::{Repository, RepositoryError};
 use crate::stream::write_object;
 use saltern_wire::files::{Commit, Entry, EntryKind, Modes, Object, ObjectId, Root, Tree};
@@ -23,6 +24,16 @@ impl Draft {
         Ok(Entry { kind: EntryKind::Directory, id: self.add(tree.to_object())? })
     }
 
+    /// Adds the blob that lists `modes` and returns its id, or `None` if there is nothing to list.
+    pub(crate) fn add_modes(&mut self, modes: &Modes) -> Result<Option<ObjectId>, RepositoryError> {
+        if modes.is_empty() {
+            return Ok(None);
+        }
+        let blob = modes.to_object();
+        check_modes_size(&blob.content)?;
+        self.add(blob).map(Some)
+    }
+
     /// Adds a git commit with the git tree `files`, the file `modes` and the given `parents`, and
     /// returns its id.
     pub(crate) fn add_commit(
@@ -31,7 +42,7 @@ impl Draft {
         modes: &Modes,
         parents: Vec<ObjectId>,
     ) -> Result<ObjectId, RepositoryError> {
-        let modes = if modes.0.is_empty() { None } else { Some(self.add(modes.to_object())?) };
+        let modes = self.add_modes(modes)?;
         let tree = self.add(Root { files, modes }.to_object())?;
         self.add(Commit { tree, parents, subject: "Revision".into() }.to_object())
     }

@@ -1,7 +1,8 @@
 //! Creates and checks layers.
 //!
 //! A layer is a git commit with the files that one source contributes to an environment. It has the
-//! same format as a revision, and contains no symlinks or submodules.
+//! same format as a revision: its tree has no symlinks or submodules, and its list of modes says
+//! which paths were symlinks.
 
 use crate::boundary::LINKS_MAX;
 use crate::budget::Budget;
@@ -43,8 +44,8 @@ pub struct Imported {
 }
 
 /// Stores the files of a user's `commit` as a layer, which is a commit with one source's files in
-/// an environment. Each symlink is replaced with its target. One resource budget covers the whole
-/// walk, including the link targets.
+/// an environment. Each symlink is replaced with its target, and is recorded in the layer's modes.
+/// One resource budget covers the whole walk, including the link targets.
 ///
 /// Fails with `Refused` if `import.root` is not a directory, a link loops or leaves the repository,
 /// there is a submodule, or a limit is exceeded. Also fails if an object cannot be read or stored.
@@ -61,6 +62,8 @@ pub fn from_commit(
         draft: Draft::default(),
         budget,
         ancestors: Vec::new(),
+        mountpoint: split_path(import.mountpoint)?.join("/"),
+        modes: Modes::default(),
         notes: Vec::new(),
     };
 
@@ -86,7 +89,7 @@ pub fn from_commit(
     // The user's commit becomes the layer's parent only if its history is to be kept.
     let layer = importer.draft.add_commit(
         top.id,
-        &Modes::default(),
+        &importer.modes,
         Vec::from_iter(import.keeps_history.then_some(commit)),
     )?;
     let stored_bytes = importer.draft.store(&**repository)?;
@@ -186,6 +189,10 @@ struct Importer {
     budget: Budget,
     /// The real paths of the current directory and its ancestors, for detecting symlink loops.
     ancestors: Vec<String>,
+    /// The path at which the copy appears in the environment, without a slash at either end.
+    mountpoint: String,
+    /// The symlinks that were found, by their paths in the environment.
+    modes: Modes,
     notes: Vec<String>,
 }
 
@@ -231,15 +238,26 @@ impl Importer {
                 "{real} is a git submodule, which is not supported; configure its repository as a \
                  remote with a mountpoint, or push a checkout with `saltern files push`"
             ))),
-            EntryKind::Link => match self.resolve(real)? {
-                Some((real, target)) => self.import_entry(path, &real, target),
-                None => {
-                    self.budget.charge_entry(path, false)?;
-                    self.notes.push(dangling_link_note(path));
-                    Ok(None)
+            EntryKind::Link => {
+                let resolved = self.resolve(real)?;
+                self.record_link(path, entry)?;
+                if let Some((real, target)) = resolved {
+                    return self.import_entry(path, &real, target);
                 }
-            },
+                self.budget.charge_entry(path, false)?;
+                self.notes.push(dangling_link_note(path));
+                Ok(None)
+            }
         }
+    }
+
+    /// Records the target of the symlink `link`, which has `path` in the copy.
+    fn record_link(&mut self, path: &str, link: Entry) -> Result<(), RepositoryError> {
+        let content = self.budget.read(self.view.repository(), link.id, ObjectKind::Blob)?;
+        if let Some(target) = Modes::link_target(&content) {
+            self.modes.links.insert(join(&self.mountpoint, path), target.to_owned());
+        }
+        Ok(())
     }
 
     /// Follows all symlinks in `path` within the commit, and returns the real path and the entry
@@ -311,5 +329,5 @@ pub(crate) fn link_loop_error(path: &str) -> RepositoryError {
 }
 
 pub(crate) fn dangling_link_note(path: &str) -> String {
-    format!("{path} was skipped because it is a broken symbolic link")
+    format!("{path} has no content because it is a broken symbolic link")
 }

@@ -5,7 +5,7 @@ use crate::budget::Budget;
 use crate::draft::Draft;
 use crate::engine::{Repository, RepositoryError};
 use crate::view::{join, read_modes, read_root};
-use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree};
+use saltern_wire::files::{Entry, EntryKind, Modes, ObjectId, Tree, entries_below};
 use std::collections::BTreeMap;
 
 /// Merges the commits `layers`, one for each source of a Salt environment, into one commit. Stores
@@ -57,7 +57,19 @@ impl Merge<'_> {
     fn merge_dirs(&mut self, path: &str, dirs: Candidates) -> Result<Entry, RepositoryError> {
         let mut by_name: BTreeMap<String, Candidates> = BTreeMap::new();
         for (layer, dir) in dirs {
-            for (name, entry) in self.budget.read_tree(self.repository, dir.id)?.entries {
+            let entries = self.budget.read_tree(self.repository, dir.id)?.entries;
+
+            // Keep this layer's links in the directory, unless an earlier layer has the name. They
+            // are not looked up by entry, because a broken link has none.
+            for (link, target) in entries_below(&self.layer_modes[layer].links, path) {
+                self.budget.step()?;
+                let name = link[path.len()..].trim_start_matches('/');
+                if !name.contains('/') && !by_name.contains_key(name) {
+                    self.modes.links.entry(link.clone()).or_insert_with(|| target.clone());
+                }
+            }
+
+            for (name, entry) in entries {
                 by_name.entry(name).or_default().push((layer, entry));
             }
         }
@@ -82,12 +94,15 @@ impl Merge<'_> {
 
         // The entry comes from one layer. Copy that layer's modes for it and for everything below
         // it.
-        let modes = &self.layer_modes[layer].0;
-        let inside = format!("{path}/");
-        let below = modes.range(inside.clone()..).take_while(|(path, _)| path.starts_with(&inside));
-        self.modes.0.extend(
-            below.chain(modes.get_key_value(path)).map(|(path, mode)| (path.clone(), *mode)),
-        );
+        let Modes { permissions, links } = &self.layer_modes[layer];
+        self.modes.permissions.extend(permissions.get(path).map(|mode| (path.to_owned(), *mode)));
+        self.modes.permissions.extend(copy_below(permissions, path));
+        self.modes.links.extend(copy_below(links, path));
         Ok(first)
     }
+}
+
+/// Returns copies of the entries of `by_path` that lie below the directory `dir`.
+fn copy_below<T: Clone>(by_path: &BTreeMap<String, T>, dir: &str) -> Vec<(String, T)> {
+    entries_below(by_path, dir).map(|(path, value)| (path.clone(), value.clone())).collect()
 }

@@ -47,7 +47,8 @@ pub struct TreeEntry {
     pub path: String,
     /// Whether the entry is a directory, or a link to a directory.
     pub is_dir: bool,
-    /// The link's target, if the entry is a symbolic link.
+    /// The link's target, if the entry is a symbolic link that `keep_symlinks` reproduces. The link
+    /// may be broken.
     pub link: Option<String>,
 }
 

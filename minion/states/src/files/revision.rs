@@ -10,7 +10,8 @@ use saltern_modules::TreeEntry;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::files::{
-    Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, split_path,
+    Commit, Entry, EntryKind, FormatError, Modes, ObjectId, ObjectKind, Root, Tree, entries_below,
+    split_path,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -107,7 +108,8 @@ impl RemoteRevision {
     }
 
     /// Lists all files and directories under `dir` recursively, sorted and with paths relative to
-    /// `dir`. Returns `None` if `dir` is not a directory.
+    /// `dir`. As in Salt, a broken symbolic link is listed like a file. Returns `None` if `dir` is
+    /// not a directory.
     ///
     /// Fails if a directory cannot be fetched or parsed.
     pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
@@ -116,7 +118,7 @@ impl RemoteRevision {
         };
 
         // Walk breadth-first, so that all directories of one depth are fetched together.
-        let mut entries = Vec::new();
+        let mut entries = BTreeMap::new();
         let mut level = vec![(String::new(), top)];
         while !level.is_empty() {
             self.fetch(
@@ -133,13 +135,20 @@ impl RemoteRevision {
                     if is_dir {
                         level.push((format!("{path}/"), *entry));
                     }
-                    entries.push(TreeEntry { path, is_dir, link: None });
+                    entries.insert(path.clone(), TreeEntry { path, is_dir, link: None });
                 }
             }
         }
 
-        entries.sort();
-        Ok(Some(entries))
+        // Mark the symbolic links. The broken ones have no entry yet.
+        let dir = split_path(dir).map_err(io::Error::other)?.join("/");
+        for (link, target) in entries_below(&self.modes()?.links, &dir) {
+            let path = link[dir.len()..].trim_start_matches('/').to_owned();
+            let broken = TreeEntry { path: path.clone(), is_dir: false, link: None };
+            entries.entry(path).or_insert(broken).link = Some(target.clone());
+        }
+
+        Ok(Some(entries.into_values().collect()))
     }
 
     /// Returns the permission bits that the file at `path` had when it was pushed to the masters,
@@ -153,8 +162,7 @@ impl RemoteRevision {
         Ok(Some(self.modes()?.mode_of(&names.join("/"), entry.kind)))
     }
 
-    /// Returns this commit's table of file permission bits. It is kept separately, because git
-    /// stores only whether a file is executable.
+    /// Returns this commit's table of file permission bits and symbolic links.
     ///
     /// Fails if the table cannot be fetched or parsed.
     pub fn modes(&self) -> io::Result<&Modes> {

@@ -155,9 +155,7 @@ impl RootedPath<'_> {
         for name in names {
             let child = directory.join(&name);
             let path = format!("{prefix}{}", name.to_string_lossy());
-            let link = fs::read_link(self.dir.join(&child))
-                .ok()
-                .map(|target| target.to_string_lossy().into_owned());
+            let link = self.boundary.kept_link(&child);
             let identity = self.directory_identity(&child)?;
             if let Some(identity) = identity.filter(|identity| !ancestors.contains(identity)) {
                 self.walk(
@@ -181,8 +179,7 @@ impl RootedPath<'_> {
     /// Returns the device and inode numbers of the directory at `relative`, or `None` if it is not
     /// a directory.
     ///
-    /// A link that leads out of the tree does not count as a directory. It can be copied as a link,
-    /// but reading through it fails.
+    /// A link that leads out of the tree does not count as a directory. Reading through it fails.
     fn directory_identity(&self, relative: &Path) -> io::Result<Option<(u64, u64)>> {
         let entry = metadata(&self.dir.join(relative))?.filter(Metadata::is_dir);
         Ok(entry

@@ -29,6 +29,10 @@ pub struct FileView {
     pub mode: String,
     /// The git object id of the content.
     pub id: ObjectId,
+    /// The target, if the path was published as a symbolic link. The other fields then describe the
+    /// file or directory that the link leads to. Broken links are not listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
 }
 
 /// A file that differs between two revisions.

@@ -6,20 +6,20 @@
 //! ```text
 //!   commit (a revision)
 //!     ├─ tree (Root) ─┬─ files ─▶ tree ─▶ … ─▶ blob    the files under salt://
-//!     │               └─ modes ─▶ blob (Modes)         only if a mode is neither 644 nor 755
+//!     │               └─ modes ─▶ blob (Modes)         unusual permissions, and symbolic links
 //!     └─ parents: layers, commits of the same shape ─▶ the pushed commit, with its history
 //! ```
 //!
 //! An object's id is its SHA-1 hash, computed with collision detection. A parsed [`Tree`] never has
 //! a name that could escape its directory. There are only files and directories below `files`,
-//! because symbolic links were resolved when the revision was made. An empty directory is an entry
-//! that points to the empty tree.
+//! because each symbolic link was replaced with a copy of its target when the revision was made.
+//! [`Modes`] remembers the links. An empty directory is an entry that points to the empty tree.
 
 mod name;
 mod object;
 mod tree;
 
-pub use name::{Environment, TreeKind, check_name, split_path};
+pub use name::{Environment, TreeKind, check_name, entries_below, split_path};
 pub use object::{Commit, Object, ObjectHasher, ObjectId, ObjectKind};
 pub use tree::{Entry, EntryKind, Modes, Root, Tree};
 

@@ -4,6 +4,7 @@ use super::{FormatError, truncate_for_message};
 use crate::limits::{FILE_NAME_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, TREE_DEPTH_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -138,6 +139,16 @@ pub fn check_name(name: &[u8]) -> Result<&str, FormatError> {
         Ok(text) => return Ok(text),
     };
     Err(FormatError::Name(truncate_for_message(&String::from_utf8_lossy(name)), reason))
+}
+
+/// Returns the entries of `by_path` whose paths lie below the directory `dir`, at any depth. The
+/// paths have no slash at either end, and the empty path is the root of the tree.
+pub fn entries_below<'a, T>(
+    by_path: &'a BTreeMap<String, T>,
+    dir: &str,
+) -> impl Iterator<Item = (&'a String, &'a T)> + use<'a, T> {
+    let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+    by_path.range(prefix.clone()..).take_while(move |(path, _)| path.starts_with(&prefix))
 }
 
 /// Splits a path inside a tree into its components, skipping empty ones and `.`. An empty result

@@ -1,6 +1,7 @@
 //! Git's tree objects, which are directories, and the file modes that git does not record.
 
-use super::{FormatError, Object, ObjectId, ObjectKind, check_name};
+use super::{FormatError, Object, ObjectId, ObjectKind, check_name, split_path};
+use crate::limits::PATH_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// The type of an entry in a git tree.
@@ -12,8 +13,8 @@ pub enum EntryKind {
     Executable,
     /// A directory.
     Directory,
-    /// A symbolic link. Links occur only in commits that users pushed, never in a revision that
-    /// Saltern built from them.
+    /// A symbolic link. Such entries occur only in commits that users pushed. A revision that
+    /// Saltern built from them lists its links in [`Modes`].
     Link,
     /// A git submodule. Submodules occur only in commits that users pushed, never in a revision
     /// that Saltern built from them.
@@ -120,7 +121,7 @@ fn take_entry<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], Entry)> {
 pub struct Root {
     /// The id of the tree that holds the files under `salt://`.
     pub files: ObjectId,
-    /// The id of the blob that holds the [`Modes`], or `None` if all files have default modes.
+    /// The id of the blob that holds the [`Modes`], or `None` if they are empty.
     pub modes: Option<ObjectId>,
 }
 
@@ -149,41 +150,77 @@ impl Root {
     }
 }
 
-/// The permission bits of the files whose mode is neither 644 nor 755, by path. Git does not record
-/// these, but `mode: keep` needs them. They are stored as a blob with one line per file, such as
-/// `600 ssh/key`.
+/// What a revision's tree of files does not record: unusual permissions, and which entries were
+/// symbolic links. `mode: keep` and `keep_symlinks` need them.
+///
+/// They are stored as a blob with one line per path. A line of permissions looks like
+/// `600 ssh/key`. The line of a link has git's mode for links, the path, a tab and the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Modes(pub BTreeMap<String, u32>);
+pub struct Modes {
+    /// The permission bits of the files whose mode is neither 644 nor 755, by path.
+    pub permissions: BTreeMap<String, u32>,
+    /// The target of each symbolic link, as it was written, by the link's path. The tree has a copy
+    /// of the target at that path, or nothing if the link is broken.
+    pub links: BTreeMap<String, String>,
+}
 
 impl Modes {
     /// Parses the content of the blob that lists the modes.
     ///
-    /// Fails unless the content is UTF-8 and every line is an octal mode of at most 7777, a space
-    /// and a path.
+    /// Fails unless the content is UTF-8 and every line is either an octal mode of at most 7777
+    /// with a path, or a link with a normalised path and a valid target.
     pub fn parse(content: &[u8]) -> Result<Self, FormatError> {
-        let parse_line = |line: &str| {
-            let (mode, path) = line.split_once(' ')?;
-            Some((
-                path.to_owned(),
-                u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?,
-            ))
-        };
-
-        let rows = std::str::from_utf8(content)
-            .ok()
-            .and_then(|text| text.split_terminator('\n').map(parse_line).collect());
-        rows.map(Self).ok_or(FormatError::Malformed("list of file modes"))
+        let malformed = || FormatError::Malformed("list of file modes");
+        let mut modes = Self::default();
+        for line in std::str::from_utf8(content).map_err(|_| malformed())?.split_terminator('\n') {
+            modes.parse_line(line).ok_or_else(malformed)?;
+        }
+        Ok(modes)
     }
 
     /// Encodes the modes as a git blob.
     pub fn to_object(&self) -> Object {
-        let text: String = self.0.iter().map(|(path, mode)| format!("{mode:o} {path}\n")).collect();
+        let link_mode = EntryKind::Link.git_mode();
+        let permissions = self.permissions.iter().map(|(path, mode)| format!("{mode:o} {path}\n"));
+        let links =
+            self.links.iter().map(|(path, target)| format!("{link_mode} {path}\t{target}\n"));
+        let text: String = permissions.chain(links).collect();
         Object { kind: ObjectKind::Blob, content: text.into_bytes() }
+    }
+
+    /// Returns whether there is nothing to record, so that a revision needs no such blob.
+    pub fn is_empty(&self) -> bool {
+        self.permissions.is_empty() && self.links.is_empty()
     }
 
     /// Returns the permission bits of the entry at `path`, or the default for `kind` if the path is
     /// not listed.
     pub fn mode_of(&self, path: &str, kind: EntryKind) -> u32 {
-        self.0.get(path).copied().unwrap_or(kind.default_mode())
+        self.permissions.get(path).copied().unwrap_or(kind.default_mode())
+    }
+
+    /// Returns the target of a symbolic link as text. Returns `None` if it cannot be recorded,
+    /// because it is empty, too long or not UTF-8, or contains a control character.
+    pub fn link_target(target: &[u8]) -> Option<&str> {
+        std::str::from_utf8(target).ok().filter(|target| {
+            (1..=PATH_BYTES_MAX).contains(&target.len()) && !target.contains(char::is_control)
+        })
+    }
+
+    /// Adds the content of one line of the blob. Returns `None` if the line is malformed.
+    fn parse_line(&mut self, line: &str) -> Option<()> {
+        let (mode, rest) = line.split_once(' ')?;
+        if mode != EntryKind::Link.git_mode() {
+            let mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= 0o7777)?;
+            self.permissions.insert(rest.to_owned(), mode);
+            return Some(());
+        }
+
+        // A minion may create a link at this path, so the path must stay inside the tree.
+        let (path, target) = rest.split_once('\t')?;
+        let is_normalised = !path.is_empty() && split_path(path).ok()?.join("/") == path;
+        let target = Self::link_target(target.as_bytes()).filter(|_| is_normalised)?;
+        self.links.insert(path.to_owned(), target.to_owned());
+        Some(())
     }
 }

@@ -13,7 +13,8 @@ fn fuzz_git_objects() {
         "commit",
         Commit { tree: id, parents: vec![id], subject: "a".into() }.to_object().content
     );
-    keep!("git_objects", "modes", Modes([("ssh/key".into(), 0o600)].into()).to_object().content);
+    let modes = Modes { permissions: [("ssh/key".into(), 0o600)].into(), ..Modes::default() };
+    keep!("git_objects", "modes", modes.to_object().content);
 
     fuzz!("git_objects", |bytes| {
         let tree = Tree::parse(bytes).inspect(|tree| {

@@ -4,6 +4,7 @@ use crate::{assert_refused, file_contents, temp_git_repository};
 use saltern_repository::RepositoryError;
 use saltern_repository::boundary::LinkPolicy;
 use saltern_repository::dir::Directory;
+use saltern_wire::files::Modes;
 use std::fs;
 use std::os::unix::fs::{lchown, symlink};
 use std::path::PathBuf;
@@ -64,6 +65,32 @@ fn a_link_leads_outside_only_to_a_named_target() {
             Ok(vec![file.into(), "motd=hello".into()])
         );
     }
+}
+
+#[test]
+fn only_links_that_stay_in_the_tree_are_listed_as_links() {
+    let host = Host::new();
+    host.link("tree/relative", "motd");
+    host.link("tree/broken", "gone");
+    host.link("tree/outside", &host.path("keys/key").to_string_lossy());
+    host.link("tree/indirect", "outside");
+    let dir = host.dir("tree", &["keys"]);
+    let (repository, _disk) = temp_git_repository();
+
+    let hashed = dir.hash(&dir.scan().expect("scanned"), None).expect("hashed");
+    let commit = dir.store(&hashed, &hashed.ids(), &*repository).expect("stored");
+
+    let links = crate::view(&repository, commit).modes().expect("modes").links;
+    let links = Vec::from_iter(links.iter().map(|(link, target)| format!("{link} -> {target}")));
+    assert_eq!(links, ["broken -> gone", "relative -> motd"]);
+}
+
+#[test]
+fn a_listed_link_cannot_lie_outside_the_tree() {
+    for path in ["../etc", "/etc", "a//b", "a/./b", ""] {
+        assert!(Modes::parse(format!("120000 {path}\ttarget\n").as_bytes()).is_err(), "{path}");
+    }
+    assert!(Modes::parse(b"120000 a/b\ttarget\n").is_ok());
 }
 
 #[test]

@@ -32,6 +32,8 @@ over_both!(
     an_incomplete_commit_cannot_be_held,
     garbage_collection_keeps_exactly_the_held_commits,
     the_first_layer_wins_with_its_mode,
+    the_first_layer_decides_whether_a_path_is_a_link,
+    an_imported_commit_lists_its_links_below_the_mountpoint,
     a_large_file_is_copied_and_not_read,
     crafted_trees_are_refused,
     directories_read_through_links_are_charged_to_the_budget,
@@ -129,8 +131,10 @@ fn garbage_collection_keeps_exactly_the_held_commits(
 }
 
 fn the_first_layer_wins_with_its_mode(repository: &SharedRepository, _: &SharedRepository) {
-    let private =
-        |paths: &[&str]| Modes(paths.iter().map(|path| ((*path).to_owned(), 0o600)).collect());
+    let private = |paths: &[&str]| Modes {
+        permissions: paths.iter().map(|path| ((*path).to_owned(), 0o600)).collect(),
+        ..Modes::default()
+    };
     let first = layer_of(repository, &[("web/a", "1"), ("file", "1"), ("folder/a", "1")]);
     let paths = ["web/a", "web/b", "file/a", "folder", "own/deep/a"];
     let files = view(repository, layer_of(repository, &paths.map(|path| (path, "2")))).root().files;
@@ -145,6 +149,66 @@ fn the_first_layer_wins_with_its_mode(repository: &SharedRepository, _: &SharedR
         ["file=1", "folder/a=1", "own/deep/a=2", "web/a=1", "web/b=2"]
     );
     assert_eq!(view(repository, revision).modes(), Ok(private(&["own/deep/a", "web/b"])));
+}
+
+/// Returns modes that consist of the given pairs of link and target.
+fn links(pairs: &[(&str, &str)]) -> Modes {
+    let links = pairs.iter().map(|(path, target)| ((*path).to_owned(), (*target).to_owned()));
+    Modes { links: links.collect(), ..Modes::default() }
+}
+
+fn the_first_layer_decides_whether_a_path_is_a_link(
+    repository: &SharedRepository,
+    _: &SharedRepository,
+) {
+    let layer_with_links = |paths: &[&str], pairs: &[(&str, &str)]| {
+        let contents = Vec::from_iter(paths.iter().map(|path| (*path, "content")));
+        let files = view(repository, layer_of(repository, &contents)).root().files;
+        let modes = Some(store(repository, &links(pairs).to_object()));
+        layer::from_root(&**repository, Root { files, modes }).expect("stored")
+    };
+    let first = layer_with_links(&["lib/file", "lib/both"], &[("lib/both", "file")]);
+    let second = layer_with_links(
+        &["lib/file", "lib/both", "own/link"],
+        &[
+            ("lib/file", "x"),
+            ("lib/both", "x"),
+            ("lib/broken", "gone"),
+            ("own/link", "../lib/file"),
+        ],
+    );
+
+    let revision = overlay(&**repository, &[first, second]).expect("merged");
+
+    let expected = [("lib/both", "file"), ("lib/broken", "gone"), ("own/link", "../lib/file")];
+    assert_eq!(view(repository, revision).modes(), Ok(links(&expected)));
+}
+
+fn an_imported_commit_lists_its_links_below_the_mountpoint(
+    repository: &SharedRepository,
+    _: &SharedRepository,
+) {
+    let entry = |name: &str, kind, content: &str| {
+        let blob = Object { kind: ObjectKind::Blob, content: content.into() };
+        (name.to_owned(), Entry { kind, id: store(repository, &blob) })
+    };
+    let entries = [
+        entry("libx.so.1", EntryKind::File, "code"),
+        entry("libx.so", EntryKind::Link, "libx.so.1"),
+        entry("broken", EntryKind::Link, "gone"),
+    ];
+    let tree = store(repository, &Tree { entries: entries.into() }.to_object());
+    let commit = Commit { tree, parents: Vec::new(), subject: "Links".into() };
+    let options = layer::ImportOptions { mountpoint: "/lib/", ..Default::default() };
+
+    let imported = layer::from_commit(repository, store(repository, &commit.to_object()), options);
+
+    let imported = imported.expect("imported").layer;
+    assert_eq!(file_contents(repository, imported), ["lib/libx.so=code", "lib/libx.so.1=code"]);
+    assert_eq!(
+        view(repository, imported).modes(),
+        Ok(links(&[("lib/broken", "gone"), ("lib/libx.so", "libx.so.1")]))
+    );
 }
 
 fn a_large_file_is_copied_and_not_read(repository: &SharedRepository, _: &SharedRepository) {

@@ -117,11 +117,11 @@ impl Printable for FileListOutput {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MODE", "BYTES", "PATH"]);
-        for FileView { path, size, mode, .. } in &self.0 {
+        for FileView { path, size, mode, link, .. } in &self.0 {
             table.row([
                 mode.clone(),
                 size.map_or("directory".into(), |size| size.to_string()),
-                path.clone(),
+                link.as_ref().map_or_else(|| path.clone(), |target| format!("{path} -> {target}")),
             ]);
         }
         table
@@ -167,7 +167,8 @@ impl Printable for FileDiffOutput {
     }
 }
 
-/// Describes a file's change as added, removed or changed, and mentions a change of its mode.
+/// Describes a file's change as added, removed or changed, and mentions a change of its mode or
+/// of its target as a symbolic link.
 fn summary(change: &FileChange) -> String {
     match (&change.old, &change.new) {
         (None, _) => "added".into(),
@@ -175,6 +176,10 @@ fn summary(change: &FileChange) -> String {
         (Some(old), Some(new)) if old.mode != new.mode => {
             sanitize(&format!("changed, mode {} to {}", old.mode, new.mode))
         }
+        (Some(old), Some(new)) if old.link != new.link => match &new.link {
+            Some(target) => sanitize(&format!("changed, now a symbolic link to {target}")),
+            None => "changed, no longer a symbolic link".into(),
+        },
         (Some(_), Some(_)) => "changed".into(),
     }
 }

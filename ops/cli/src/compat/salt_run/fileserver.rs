@@ -3,10 +3,10 @@
 use super::RunnerArguments;
 use crate::cli::{CliError, Session, files};
 use saltern_client::query;
+use saltern_wire::Value;
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::FileView;
 use saltern_wire::files::{Tree, TreeKind};
-use saltern_wire::{Map, Value};
 
 /// Executes the runner `fileserver.<verb>` and returns its result and the exit code.
 pub(super) async fn run(
@@ -45,25 +45,31 @@ pub(super) async fn run(
             list_paths(&saltenv, |file| Tree::default().to_object().id() == Ok(file.id), session)
                 .await?
         }
-        // `symlink_list` is always empty, because symbolic links are resolved before files are
-        // stored.
-        _ => Map::new().into(),
+        // The only other runner is `symlink_list`.
+        _ => {
+            let files = list_entries(&saltenv, session).await?.into_iter();
+            files.filter_map(|file| Some((file.path, file.link?))).collect()
+        }
     };
 
     Ok((value, 0))
 }
 
-/// Returns the paths of the files and directories in `saltenv` for which `include` is true. As in
-/// Salt, the list is empty if the environment does not exist.
+/// Returns the paths of the files and directories in `saltenv` for which `include` is true.
 async fn list_paths(
     saltenv: &str,
     include: fn(&FileView) -> bool,
     session: &mut Session,
 ) -> Result<Value, CliError> {
-    let listed: Vec<FileView> =
-        match files::list_files(&query(&[("environment", saltenv)]), None, session).await {
-            Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Vec::new(),
-            listed => listed?,
-        };
+    let listed = list_entries(saltenv, session).await?;
     Ok(listed.into_iter().filter(include).map(|file| file.path).collect())
+}
+
+/// Returns the files and directories in `saltenv`. As in Salt, the list is empty if the environment
+/// does not exist.
+async fn list_entries(saltenv: &str, session: &mut Session) -> Result<Vec<FileView>, CliError> {
+    match files::list_files(&query(&[("environment", saltenv)]), None, session).await {
+        Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Ok(Vec::new()),
+        listed => listed,
+    }
 }

@@ -46,7 +46,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("fileserver.file_list", "[saltenv=base]: list the files of an environment"),
     (
         "fileserver.symlink_list",
-        "[saltenv=base]: always empty, because symbolic links are followed",
+        "[saltenv=base]: the symbolic links and their targets, except for broken links",
     ),
     ("fileserver.update", "fetch the Git remotes and reread the watched directories now"),
     ("git_pillar.update", "the same as fileserver.update"),
