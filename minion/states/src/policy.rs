@@ -65,7 +65,7 @@ mod tests {
     fn a_grant_for_the_module_test_reaches_no_other_function_through_the_bridge() {
         let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
         assert!(is_bridged(&settings, "lvm.version"));
-        assert!(!is_bridged(&settings, "test.try") && !is_bridged(&settings, "test.get_opts"));
+        assert!(!is_bridged(&settings, "test.try") && !is_bridged(&settings, "test.opts_pkg"));
     }
 
     #[test]

@@ -143,9 +143,11 @@ impl Invocation {
         self
     }
 
-    /// Returns whether the arguments of this call could make the minion run any command.
+    /// Returns whether the arguments of this call could make the minion run any command, or reveal
+    /// what otherwise only such a command could.
     fn can_run_any_command(&self) -> bool {
         catalog::has(&self.function, Flag::RunsCode)
+            || catalog::has(&self.function, Flag::RevealsSecrets)
             || self.passes_code_argument()
             || self.sets_grain_with_syntax()
     }

@@ -59,6 +59,10 @@ pub enum Flag {
     /// package file that no repository vouches for.
     RunsCodeIn(&'static str),
 
+    /// The function returns secrets of the host, which permission for its module is not meant to
+    /// reveal. The caller also needs unrestricted permission for `cmd.run`.
+    RevealsSecrets,
+
     /// The function sets a grain. Templates write grains into states, so a value that is more than
     /// a plain word counts as code, as with [`Flag::RunsCode`].
     SetsGrain,
@@ -95,6 +99,7 @@ impl Flag {
             | Self::AllowedInShadowWithTest
             | Self::RunsCode
             | Self::RunsCodeIn(_)
+            | Self::RevealsSecrets
             | Self::SetsGrain
             | Self::NoShellWhenIndirect
             | Self::NeedsRevisions

@@ -55,8 +55,10 @@ fn only_these_functions_run_without_a_journal_entry() {
         grains.get grains.item grains.items mine.get mine.valid network.interfaces network.ip_addrs
         saltutil.find_job saltutil.running status.diskusage status.loadavg status.meminfo
         status.procs status.refusals status.uptime sys.doc sys.list_functions
-        sys.list_state_functions sys.state_doc test.arg test.echo test.fail test.false test.ping
-        test.true test.version test.versions_report
+        sys.list_state_functions sys.state_doc test.arg test.arg_clean test.collatz
+        test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
+        test.outputter test.ping test.raise_exception test.retcode test.true test.version
+        test.versions_report
     ";
     assert_eq!(with_flag(Flag::Pure), names(expected));
 }
@@ -79,10 +81,10 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         service.disabled service.enabled service.get_all service.get_disabled service.get_enabled
         service.get_running service.masked service.missing service.show service.status status.time
         sysctl.get sysctl.show system.get_computer_desc system.get_computer_name
-        system.get_system_date system.get_system_date_time system.get_system_time
-        timezone.get_hwclock timezone.get_offset timezone.get_zone timezone.get_zonecode
-        timezone.zone_compare user.getent user.info user.list_groups user.list_users
-        user.primary_group
+        system.get_system_date system.get_system_date_time system.get_system_time test.conf_test
+        test.provider test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset
+        timezone.get_zone timezone.get_zonecode timezone.zone_compare user.getent user.info
+        user.list_groups user.list_users user.primary_group
     ";
     assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
 }
@@ -132,9 +134,15 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
-        git.config_set state.high state.single state.template_str
+        git.config_set state.high state.single state.template_str test.cross_test
     ";
     assert_eq!(with_flag(Flag::RunsCode), names(expected));
+}
+
+#[test]
+fn the_options_of_a_minion_need_the_grant_for_any_command() {
+    let call = crate::function::Invocation::from_words("test.get_opts", &[]).expect("a call");
+    assert_eq!(call.nested()[0].function, "cmd.run");
 }
 
 #[test]

@@ -174,7 +174,8 @@ impl Sandbox {
         assert!(failure.contains(expected_error), "{line}: {failure}");
     }
 
-    fn try_call(&self, line: &str) -> FunctionResult {
+    /// Calls an execution function. `line` is the same as for [`Sandbox::call`].
+    pub fn try_call(&self, line: &str) -> FunctionResult {
         let words = shlex::split(&line.replace('@', &self.real_path(""))).expect("words");
         saltern_modules::call(
             &self.host,

@@ -10,6 +10,7 @@ mod repositories;
 pub mod scenarios;
 mod settings;
 mod ssh_auth;
+mod test_functions;
 
 use crate::common::context;
 use crate::files::sandbox::{DirectoryTree, Sandbox};
