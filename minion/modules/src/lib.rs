@@ -37,6 +37,7 @@ mod ini;
 pub mod interfaces;
 mod iptables;
 mod kmod;
+pub mod limits;
 mod locale;
 mod module;
 mod mount;
@@ -227,9 +228,16 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
 ///
 /// A function that no module implements is passed to the host's [`Tree`]. A command gets no
 /// shell by default (see [`Invocation::into_indirect`]).
+/// A call that reaches one of the function's [`limits`] goes to stock Salt, or is refused.
 ///
 /// Fails if neither has the function, if the arguments are invalid, or if the function fails.
 pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
+    if limits::exist_for(&call.function)
+        && let Some(result) = limits::divert(host, &call.clone().into_indirect())
+    {
+        return result;
+    }
+
     let entry = catalog::find(&call.function);
     if entry.is_none_or(|entry| entry.runner != Runner::Module)
         && let Some(result) = host.tree().call(call)

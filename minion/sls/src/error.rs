@@ -100,7 +100,7 @@ impl Error {
 
     /// Creates an error without a location, which reports that the feature described by
     /// `description` needs stock Salt.
-    pub(crate) fn not_built_in(feature: Feature, description: impl fmt::Display) -> Self {
+    pub fn not_built_in(feature: Feature, description: impl fmt::Display) -> Self {
         let error =
             Self::new(ErrorKind::NeedsBridge(feature), format!("{description} {USE_BRIDGE}"));
         Self { summary: Some(description.to_string()), ..error }

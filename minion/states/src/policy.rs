@@ -28,6 +28,17 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
             .is_some_and(|(module, _)| !NEVER_BRIDGED_MODULES.contains(&module))
 }
 
+/// Returns whether stock Salt may run a call of the built-in `function` that reaches one of its limits.
+///
+/// Shadow mode allows a function because its built-in version changes nothing, which says nothing about Salt's version.
+pub fn may_fall_back_on_salt(settings: &SaltSettings, function: &str) -> bool {
+    !settings.shadow
+        && !saltern_bridge::needs_daemons(function)
+        && function
+            .split_once('.')
+            .is_some_and(|(module, _)| !NEVER_BRIDGED_MODULES.contains(&module))
+}
+
 /// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.
 /// Returns `None` if the call may run.
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {

@@ -10,7 +10,7 @@ use saltern_states::{Engine, RunLocation, StateSettings};
 use saltern_wire::fetch::ObjectName;
 use saltern_wire::pillar::{Pillar, PillarPart};
 use saltern_wire::session::{Call, CallResponse};
-use saltern_wire::{MinionId, encode};
+use saltern_wire::{Map, MinionId, encode};
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ fn apply_state(state: &str, more_files: &[(&str, &[u8])]) -> PrefetchRun {
     let context = Context {
         id: MinionId::new("web").expect("an id"),
         job: None,
-        grains: Arc::default(),
+        grains: Arc::new(Map::from_iter([("os_family".into(), "Debian".into())])),
         clock: Arc::new(SystemClock::new()),
         output_bytes_max: 1 << 20,
     };

@@ -1,6 +1,7 @@
 //! The interface through which functions access the state tree. The caller implements it, because
 //! this crate has no access to masters and no template engine.
 
+use crate::limit::{Layer, Unsupported};
 use crate::{FunctionError, FunctionResult, Invocation};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
@@ -38,6 +39,18 @@ pub trait Tree {
     /// States call `pillar.get(key, default=None, delimiter=)`,
     /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
     fn call(&self, call: &Invocation) -> Option<FunctionResult>;
+
+    /// Returns the value of `key` in the minion's configuration, grains or pillar, or `None` if it is missing. A colon separates the levels of a nested key.
+    fn setting(&self, _layer: Layer, _key: &str) -> Option<Value> {
+        None
+    }
+
+    /// Runs `call` in stock Salt, because the built-in function lacks a feature that it requests.
+    ///
+    /// Fails with a message that names the feature if stock Salt is not available or must not run the call.
+    fn call_unsupported(&self, _call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
+        Err(FunctionError::Failed(format!("{} is not built in", unsupported.feature)))
+    }
 }
 
 /// A file or directory in a listing of the state tree.

@@ -9,6 +9,7 @@ mod format;
 
 use crate::args::check_options;
 use crate::file::absolute_path_arg;
+use crate::limit::{Limit, source_in_object_store};
 use crate::{
     Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, Program,
     StateFunction, parameters,
@@ -18,6 +19,10 @@ use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+
+/// The features of Salt's `archive` module that are not built in.
+pub(super) const LIMITS: &[Limit] =
+    &[Limit::check(source_in_object_store).of_states(&["archive.extracted"])];
 
 pub(super) const STATES: &[StateFunction] = &[StateFunction {
     name: "archive.extracted",

@@ -8,6 +8,7 @@ mod states;
 
 pub(super) use states::STATES;
 
+use crate::limit::{Limit, other_template_engine, source_in_object_store};
 use crate::process::{self, PATH, Program, ProgramOutput};
 use crate::{
     Args, ArgumentError, Context, Function, FunctionError, FunctionOutput, FunctionResult, HostMut,
@@ -16,6 +17,12 @@ use futures::FutureExt;
 use saltern_wire::Value;
 use saltern_wire::function::split_command_line;
 use serde_json::json;
+
+/// The features of Salt's `cmd` module that are not built in.
+pub(super) const LIMITS: &[Limit] = &[
+    Limit::check(other_template_engine).of_states(&["cmd.*"]),
+    Limit::check(source_in_object_store).of_states(&["cmd.script", "cmd.wait_script"]),
+];
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::reads("cmd.has_exec", |host, args| {

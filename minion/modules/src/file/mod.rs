@@ -17,6 +17,7 @@ mod directory;
 mod find;
 mod functions;
 mod keyvalue;
+pub(crate) mod limits;
 mod line;
 mod lines;
 mod managed;
@@ -29,6 +30,7 @@ mod symlink;
 pub(crate) mod text;
 
 pub(crate) use functions::FUNCTIONS;
+pub(crate) use limits::LIMITS;
 pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
 pub(crate) use text::TextFile;

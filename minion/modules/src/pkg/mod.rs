@@ -25,6 +25,7 @@ mod version;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
+use crate::limit::{Limit, Query, source_in_object_store};
 use crate::{Args, FunctionError, Host};
 use provider::{AvailableVersions, Inventory, PackageProvider, Versions};
 use requested::{RequestedPackage, VersionRequest};
@@ -35,22 +36,42 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use version::VersionScheme;
 
+/// The features of Salt's `pkg` and `pkgrepo` modules that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::check(other_os_family).of_states(&["pkg.*", "pkgrepo.*"]).of_functions(&["pkg.*"]),
+    Limit::check(source_in_object_store).of_states(&["pkg.installed"]),
+];
+
 /// Whether the current state run has refreshed the repository indexes.
 #[derive(Default)]
 struct IndexesRefreshed(Cell<bool>);
 
+/// Returns the package manager of the `os_family` grain `family`, or `None` if it is not built in.
+fn provider_of(family: &str) -> Option<&'static dyn PackageProvider> {
+    match family {
+        "Debian" => Some(&apt::Apt),
+        "RedHat" => Some(&dnf::Dnf),
+        "Arch" => Some(&pacman::Pacman),
+        _ => None,
+    }
+}
+
+/// Returns the minion's kind of package management, if it is not built in.
+fn other_os_family(query: &Query<'_>) -> Option<String> {
+    let family = query.grain("os_family").unwrap_or_default();
+    provider_of(&family).is_none().then(|| format!("package management on os_family '{family}'"))
+}
+
 /// Returns the package manager for the host's `os_family` grain. Fails if the family is not
 /// supported.
 fn provider(host: &Host) -> Result<&'static dyn PackageProvider, FunctionError> {
-    match host.grain("os_family").unwrap_or_default() {
-        "Debian" => Ok(&apt::Apt),
-        "RedHat" => Ok(&dnf::Dnf),
-        "Arch" => Ok(&pacman::Pacman),
-        other => Err(FunctionError::Failed(format!(
-            "cannot manage packages on os_family {other:?}: only Debian, RedHat and Arch are \
+    let family = host.grain("os_family").unwrap_or_default();
+    provider_of(family).ok_or_else(|| {
+        FunctionError::Failed(format!(
+            "cannot manage packages on os_family {family:?}: only Debian, RedHat and Arch are \
              supported; run the package manager with cmd.run"
-        ))),
-    }
+        ))
+    })
 }
 
 /// Returns the content of the package database. It is cached until the host is changed.

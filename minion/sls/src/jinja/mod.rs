@@ -92,6 +92,17 @@ pub trait Host: Send + Sync {
     /// Fails if the function fails or may not run here. A command that exits with a code other
     /// than 0 still has a value.
     fn call(&self, call: Invocation) -> Result<Json, Error>;
+    /// Returns whether a call of the built-in `function` needs stock Salt on `minion`, because it requests a feature that the function lacks. [`Host::call`] then runs it there. `call` returns the call with its arguments.
+    ///
+    /// Fails with the name of the feature if stock Salt cannot run the call either.
+    fn needs_salt(
+        &self,
+        _minion: &Minion,
+        _function: &str,
+        _call: &dyn Fn() -> Invocation,
+    ) -> Result<bool, Error> {
+        Ok(false)
+    }
     /// Returns the current time in the machine's time zone.
     fn now(&self) -> jiff::Zoned;
     /// Returns a random number that is secure enough for generating passwords.

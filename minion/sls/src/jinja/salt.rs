@@ -90,14 +90,27 @@ impl Salt {
     /// the function fails.
     fn dispatch(&self, function: &str, values: &[Value]) -> Result<Value, Error> {
         let arguments = Arguments::from_values(values);
-        if let Some(built_in) = functions::find_built_in(function) {
+        let to_call = || Invocation {
+            function: function.into(),
+            arguments: arguments.positional.iter().map(to_json).collect(),
+            keywords: arguments
+                .keywords
+                .iter()
+                .map(|(name, value)| (name.clone(), to_json(value)))
+                .collect(),
+        };
+
+        let host = &self.renderer.0.host;
+        let needs_salt = host
+            .needs_salt(&self.renderer.0.minion, function, &to_call)
+            .map_err(crate::Error::into_jinja)?;
+        if !needs_salt && let Some(built_in) = functions::find_built_in(function) {
             return built_in(
                 &CallScope { renderer: &self.renderer, environment: &self.environment, function },
                 &arguments,
             );
         }
 
-        let host = &self.renderer.0.host;
         if !host.has_function(function) {
             let description = format!("the execution function '{function}'");
             return Err(crate::Error::not_built_in(Feature::Function, description).into_jinja());
@@ -116,17 +129,7 @@ impl Salt {
             )));
         }
 
-        let call = Invocation {
-            function: function.into(),
-            arguments: arguments.positional.iter().map(to_json).collect(),
-            keywords: arguments
-                .keywords
-                .iter()
-                .map(|(name, value)| (name.clone(), to_json(value)))
-                .collect(),
-        };
-
-        match host.call(call.into_indirect()) {
+        match host.call(to_call().into_indirect()) {
             Ok(value) => Ok(from_json(&value, /* ordered */ false)),
             Err(cause) => Err(cause.with_context(&format!("{function}: ")).into_jinja()),
         }

@@ -12,20 +12,32 @@ use saltern_wire::function::Invocation;
 const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
-/// Returns the names of the execution functions that `state` calls in `onlyif`, `unless` and
-/// `__slot__:` arguments.
-pub fn called_functions(state: &State) -> Vec<String> {
+/// Returns the calls of execution functions that `state` makes in `onlyif`, `unless` and `__slot__:` arguments. Slots within their arguments are not filled.
+pub fn called_functions(state: &State) -> Vec<Invocation> {
     let conditions = [state.list("onlyif"), state.list("unless")].concat();
-    let mut functions: Vec<String> = conditions
+    let mut calls: Vec<Invocation> = conditions
         .iter()
-        .filter_map(|entry| get(entry, "fun"))
-        .map(|name| python_str(&name))
+        .filter_map(|entry| Some(condition_call(python_str(&get(entry, "fun")?), entry)))
         .collect();
     for mut value in state.chunk.values().map(to_json) {
-        functions
-            .extend(slot::find_slots(&mut value).into_iter().map(|(slot, _)| slot.call.function));
+        calls.extend(slot::find_slots(&mut value).into_iter().map(|(slot, _)| slot.call));
     }
-    functions
+    calls
+}
+
+/// Returns the call of `function` that a condition `entry` such as `{fun: …, args: […]}` describes.
+fn condition_call(function: String, entry: &Value) -> Invocation {
+    let mut call = Invocation { function, ..Invocation::default() };
+    for (name, value) in pairs(entry) {
+        match python_str(&name).as_str() {
+            "fun" | "get_return" => {}
+            "args" => call.arguments = items(&value).iter().map(to_json).collect(),
+            name => {
+                call.keywords.insert(name.into(), to_json(&value));
+            }
+        }
+    }
+    call
 }
 
 impl StepReplay<'_> {
@@ -131,17 +143,7 @@ impl StepReplay<'_> {
     /// returns whether its result is truthy. If the entry has `get_return`, only the part of the
     /// result at that path is tested.
     fn function_holds(&mut self, function: String, entry: &Value) -> Result<bool, Halt> {
-        let mut call = Invocation { function, ..Invocation::default() };
-        for (name, value) in pairs(entry) {
-            match python_str(&name).as_str() {
-                "fun" | "get_return" => {}
-                "args" => call.arguments = items(&value).iter().map(to_json).collect(),
-                name => {
-                    call.keywords.insert(name.into(), to_json(&value));
-                }
-            }
-        }
-
+        let mut call = condition_call(function, entry);
         for value in call.arguments.iter_mut().chain(call.keywords.values_mut()) {
             self.fill_slots(value)?;
         }

@@ -55,7 +55,7 @@ pub struct AssessmentInput<'a> {
     pub has_state: fn(&str) -> bool,
     /// A function that returns the errors with which a minion would reject a state if it could not
     /// fall back on stock Salt.
-    pub validate_state: &'a dyn Fn(&State) -> Vec<Error>,
+    pub validate_state: &'a dyn Fn(&State, &Minion) -> Vec<Error>,
 }
 
 /// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.

@@ -2,7 +2,7 @@
 //! no side effects.
 
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
-use saltern_sls::{Decrypt, Error, ErrorKind, Host, Renderer};
+use saltern_sls::{Decrypt, Error, ErrorKind, Host, Minion, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::sync::Arc;
@@ -47,6 +47,15 @@ impl Host for OfflineHost {
             let message = format!("{} {OFFLINE_NOTE}", error.message);
             Error { kind, message, ..error }
         })
+    }
+
+    fn needs_salt(
+        &self,
+        minion: &Minion,
+        function: &str,
+        call: &dyn Fn() -> Invocation,
+    ) -> Result<bool, Error> {
+        if self.for_pillar { Ok(false) } else { self.host.needs_salt(minion, function, call) }
     }
 
     fn now(&self) -> jiff::Zoned {

@@ -249,7 +249,7 @@ fn assess_state(
     state: &State,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let errors = (input.validate_state)(state);
+    let errors = (input.validate_state)(state, renderer.minion());
     let function = state.full_function();
     for error in &errors {
         findings.add_error(Refused, STATE_TREE, error);

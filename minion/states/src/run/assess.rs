@@ -87,7 +87,9 @@ pub fn assess(
         host: host(false),
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),
-        validate_state: &|state| engine.find_problems(&custom_python, state).into_errors(),
+        validate_state: &|state, minion| {
+            engine.find_problems(&custom_python, state, minion).into_errors()
+        },
     };
 
     let new_bridge = || {

@@ -2,6 +2,7 @@
 //! functions, and functions render templates and read the state tree.
 
 use super::bridge::BridgeState;
+use super::limits;
 use super::plan::RecordingTree;
 use super::prefetch::TrialRendering;
 use super::push;
@@ -12,6 +13,7 @@ use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{
     self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
     TreeEntry,
@@ -405,6 +407,21 @@ impl modules::Tree for RunContext {
             .and_then(|text| self.save_secrets().map(|()| text))
     }
 
+    fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
+        match layer {
+            Layer::Config => modules::limits::find_nested(&self.options.borrow(), key),
+            Layer::Grains => modules::limits::find_nested(&self.templates.context.grains, key),
+            // As in Salt, a pillar that does not render has no options.
+            Layer::Pillar => limits::lookup(self.renderer().ok()?.minion(), layer, key),
+        }
+    }
+
+    fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
+        let refusal = limits::call_refusal(&self.settings.salt, &call.function, unsupported);
+        let result = if refusal.needs_bridge() { self.call_salt(call) } else { None };
+        result.unwrap_or_else(|| Err(failed(refusal)))
+    }
+
     /// Runs the functions that need the run context, the agent or stock Salt. Returns `None` for
     /// any other function, which the caller then runs itself.
     fn call(&self, call: &Invocation) -> Option<FunctionResult> {
@@ -475,6 +492,26 @@ impl saltern_sls::Host for TemplateHost {
                 .request_salt_as(minion, &sls.into())
                 .map_err(|failure| failure.to_string()),
         )
+    }
+
+    fn needs_salt(
+        &self,
+        minion: &Minion,
+        function: &str,
+        call: &dyn Fn() -> Invocation,
+    ) -> Result<bool, saltern_sls::Error> {
+        let run_context = SOURCES.with_borrow(Weak::upgrade);
+        let Some(run_context) = run_context.filter(|_| modules::limits::exist_for(function)) else {
+            return Ok(false);
+        };
+
+        let settings = &run_context.settings.salt;
+        let refusals = limits::call_refusals(settings, minion, &call());
+        let is_solved = |refusal: &&saltern_sls::Error| settings.bridge && refusal.needs_bridge();
+        match refusals.iter().find(|refusal| !is_solved(refusal)) {
+            Some(refusal) => Err(refusal.clone()),
+            None => Ok(!refusals.is_empty()),
+        }
     }
 
     fn reacts_to_watch(&self, module: &str) -> bool {

@@ -77,6 +77,9 @@ impl Engine {
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
         self.apply_call_options(&args)?;
+        if let Some(result) = modules::limits::divert(&self.host, call) {
+            return result;
+        }
 
         match call.function.strip_prefix("state.") {
             Some("running") => {

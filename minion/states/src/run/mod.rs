@@ -21,6 +21,7 @@ mod bridge;
 mod condition;
 mod engine;
 mod functions;
+mod limits;
 mod lock;
 mod pillar;
 mod plan;
@@ -41,7 +42,7 @@ pub use validate::arguments_for;
 use crate::policy;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
-use saltern_modules::{self as modules, Context, FunctionError, Invocation};
+use saltern_modules::{self as modules, Context, FunctionError, FunctionOutput, Invocation};
 use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
@@ -75,7 +76,7 @@ pub async fn run(
         None => policy::is_bridged(&settings.salt, &call.function),
     };
 
-    if !needs_engine {
+    if !needs_engine && !limits::may_be_reached(&context, &settings, &call) {
         let outcome = modules::run(context, call).await;
         return KnownSecrets::load(&location.data_dir).masked(outcome);
     }
@@ -83,15 +84,21 @@ pub async fn run(
     let clock = context.clock.clone();
     let function = call.function.clone();
     let started = clock.monotonic();
+    let plain_call = (context.clone(), call.clone(), location.data_dir.clone());
 
     // A stopper is a guard that cancels the run when it is dropped. The engine's thread puts each
     // stopper into this channel, which is never read, so they are dropped with this future.
     let (stopper_sender, _stoppers) = tokio::sync::mpsc::unbounded_channel();
-    let work = move || {
+    let work = move || -> Result<Option<FunctionOutput>, FunctionError> {
         let engine = Engine::with_tree_grains(context, settings, location, &call, |stopper| {
             drop(stopper_sender.send(stopper))
         })?;
-        engine.run_context.mask_secrets(engine.call(&call))
+        let result = if needs_engine {
+            Some(engine.call(&call))
+        } else {
+            modules::limits::divert(&engine.host, &call)
+        };
+        result.map(|result| engine.run_context.mask_secrets(result)).transpose()
     };
 
     // Join the thread in a blocking task. The runtime waits for such tasks at shutdown, so a
@@ -107,6 +114,14 @@ pub async fn run(
              please report it if it is a bug"
         )))
     });
+
+    // The engine was needed only to evaluate the function's limits, and the call reaches none.
+    let Some(result) = result.transpose() else {
+        let (context, call, data_dir) = plain_call;
+        let outcome = modules::run(context, call).await;
+        return KnownSecrets::load(&data_dir).masked(outcome);
+    };
+
     let elapsed = clock.monotonic().saturating_sub(started);
     modules::outcome(&function, result, cast::millis(elapsed))
 }

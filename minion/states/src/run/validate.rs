@@ -4,13 +4,14 @@
 //! or cannot help, the run is rejected with an error that names each such feature and its location.
 
 use super::engine::Engine;
+use super::limits;
 use crate::assess::{FileTemplate, OfflineHost};
 use saltern_bridge::{CustomModules, needs_daemons};
 use saltern_modules::{self as modules, FunctionError, find_state};
 use saltern_sls::compile::{Low, State, is_requisite};
-use saltern_sls::data::{is_binary, pairs, python_str, to_json};
+use saltern_sls::data::{is_binary, to_json};
 use saltern_sls::run::called_functions;
-use saltern_sls::{Error, Renderer, SourceLocation};
+use saltern_sls::{Error, Minion, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
@@ -78,13 +79,14 @@ impl Engine {
         let without_location =
             |failure: FunctionError| vec![SourceLocation::default().error(failure.to_string())];
         let custom_python = self.run_context.custom_python().map_err(without_location)?;
+        let renderer = self.renderer().map_err(without_location)?;
         let has_bridge = self.run_context.settings.salt.bridge;
 
         let mut errors = Vec::new();
         let mut bridged = Vec::new();
         let mut clean_imports = BTreeSet::new();
         for state in low.states() {
-            let problems = self.find_problems(&custom_python, state);
+            let problems = self.find_problems(&custom_python, state, renderer.minion());
             if !problems.state_needs_salt.is_empty() {
                 bridged.push(state);
             }
@@ -117,12 +119,13 @@ impl Engine {
         }
     }
 
-    /// Returns the reasons why `state` cannot run with built-in functions alone. `custom_python`
+    /// Returns the reasons why `state` cannot run on `minion` with built-in functions alone. `custom_python`
     /// lists the state tree's own modules, which override built-in functions.
     pub(super) fn find_problems(
         &self,
         custom_python: &CustomModules,
         state: &State,
+        minion: &Minion,
     ) -> StateProblems {
         let refuse =
             |reason: String| state.location.error(format!("state '{}': {reason}", state.id));
@@ -130,7 +133,7 @@ impl Engine {
         let name = state.full_function();
 
         let mut problems = StateProblems::default();
-        let mut module_run_functions = Vec::new();
+        let mut module_run_calls = Vec::new();
 
         // Check the state function itself and, if it is built in, its arguments.
         let function = find_state(&name);
@@ -155,7 +158,19 @@ impl Engine {
                     .state_needs_salt
                     .extend(salt_only_features(function, state).into_iter().map(needs_bridge));
 
+                let lookup = |layer, key: &str| limits::lookup(minion, layer, key);
+                for unsupported in modules::limits::of_state(function, &arguments, &lookup) {
+                    let feature = unsupported.feature;
+                    match unsupported.remedy {
+                        Some(remedy) => problems
+                            .fatal
+                            .push(refuse(format!("{feature} is not supported; {remedy}"))),
+                        None => problems.state_needs_salt.push(needs_bridge(feature)),
+                    }
+                }
+
                 if problems.state_needs_salt.is_empty()
+                    && problems.fatal.is_empty()
                     && let Err(error) = function.bind(&arguments)
                 {
                     let summary = Some(refuse(error.problem.clone()).message);
@@ -163,9 +178,7 @@ impl Engine {
                 }
 
                 if state.module == "module" {
-                    module_run_functions.extend(
-                        modules::module_run_calls(&arguments).into_iter().map(|call| call.function),
-                    );
+                    module_run_calls = modules::module_run_calls(&arguments);
                 }
             }
         }
@@ -183,12 +196,22 @@ impl Engine {
         }));
 
         // Check the execution functions that `module.run`, conditions and slots call.
-        for (names, errors) in [
-            (module_run_functions, &mut problems.state_needs_salt),
+        for (calls, errors) in [
+            (module_run_calls, &mut problems.state_needs_salt),
             (called_functions(state), &mut problems.functions_need_salt),
         ] {
-            for name in names.iter().filter(|name| !self.runs_built_in(custom_python, name)) {
-                if needs_daemons(name) {
+            for call in &calls {
+                let name = &call.function;
+                if self.runs_built_in(custom_python, name) {
+                    let settings = &self.run_context.settings.salt;
+                    for refusal in limits::call_refusals(settings, minion, call) {
+                        if refusal.needs_bridge() {
+                            errors.push(Error { location: state.location.clone(), ..refusal });
+                        } else {
+                            problems.fatal.push(refuse(refusal.message));
+                        }
+                    }
+                } else if needs_daemons(name) {
                     problems.fatal.push(refuse(format!(
                         "the execution function '{name}' is not available to states, because it \
                          needs Salt's own daemons; remove the call from the SLS file"
@@ -265,48 +288,16 @@ fn is_read_only(function: &str) -> bool {
     catalog::has(function, Flag::ReadOnly)
 }
 
-/// Describes each feature that the state's arguments request and that only Salt's version of
-/// `function` supports. These are binary data, `provider`, other template engines and serializers,
-/// and S3 or Swift sources.
+/// Describes each feature that the state's arguments request and that no built-in state function supports. These are binary data and `provider`. The limits of single functions are declared in their modules.
 fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<String> {
-    let given = |key: &str| state.chunk.get(key).filter(|value| value.is_true()).map(python_str);
     let binary = state.chunk.iter().filter(|(_, value)| is_binary(value));
     let mut features: Vec<String> =
         binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
 
-    features.extend(
-        given("provider")
-            .filter(|_| !function.has_parameter("provider"))
-            .map(|_| "the global argument 'provider'".into()),
-    );
-
-    // In the `postgres_*` states, `template` names a database and not a template engine.
-    let engine = given("template").filter(|engine| {
-        engine != "jinja"
-            && function.has_parameter("template")
-            && !state.module.starts_with("postgres")
-    });
-    features.extend(engine.map(|engine| format!("the template engine '{engine}'")));
-
-    let serializer =
-        given("serializer").or(given("formatter")).filter(|_| function.name == "file.serialize");
-    let serializer =
-        serializer.filter(|name| !["yaml", "json"].contains(&name.to_lowercase().as_str()));
-    features.extend(serializer.map(|name| format!("the serializer '{name}'")));
-
-    // Each of these arguments holds a URL, a list of URLs, or a list of mappings from a name to a
-    // URL.
-    let sources = ["source", "sources", "source_hash", "source_hashes"]
-        .into_iter()
-        .flat_map(|key| state.list(key));
-    let urls = sources.flat_map(|source| {
-        pairs(&source).into_iter().map(|(_, url)| python_str(&url)).chain([python_str(&source)])
-    });
-    let urls: Vec<String> = urls.collect();
-    let scheme = ["s3://", "swift://"]
-        .into_iter()
-        .find(|scheme| urls.iter().any(|url| url.starts_with(scheme)));
-    features.extend(scheme.map(|scheme| format!("a source in {scheme}")));
+    let has_provider = state.chunk.get("provider").is_some_and(|provider| provider.is_true());
+    if has_provider && !function.has_parameter("provider") {
+        features.push("the global argument 'provider'".into());
+    }
     features
 }
 

@@ -4,6 +4,7 @@
 //! Plans compare inputs to detect whether a state still describes the same desired result.
 
 use super::digest::{Digest, DigestKey};
+use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{FunctionError, FunctionResult, Invocation, Template, Tree, TreeEntry};
 use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::to_json;
@@ -148,5 +149,13 @@ impl Tree for RecordingTree {
             });
         }
         Some(result)
+    }
+
+    fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
+        self.tree.setting(layer, key)
+    }
+
+    fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
+        self.tree.call_unsupported(call, unsupported)
     }
 }
