@@ -1,0 +1,55 @@
+"""A pytest plugin that points Salt's own tests at Saltern's programs.
+
+It runs inside the sandbox. With STOCK_SALT=1 it replaces nothing and only records, which shows
+whether Salt itself passes a test there.
+
+    record      writes the result of each test, and the programs that it called, as a line of JSON
+    assertions  lets a test continue after a failed assertion
+    programs    runs Saltern's programs, and turns Python arguments into command lines
+    functional  replaces the fixtures `modules`, `states` and `loaders`
+    units       replaces the Jinja renderer and the functions that unit tests import
+    cluster     replaces the daemons, the command lines and the client of integration tests
+    repository  generates the git repository that the tests would clone from GitHub
+"""
+
+import os
+import pathlib
+
+from . import assertions, repository
+
+STOCK_SALT = os.environ.get("STOCK_SALT") == "1"
+
+pytest_plugins = ["adapter.record"]
+
+# Salt's conftest.py imports the replaced names, so they are replaced before pytest loads it.
+assertions.install()
+if not STOCK_SALT:
+    from . import cluster, functional
+
+    functional.install()
+    cluster.use_lower_case_ids()
+    pytest_plugins.append("adapter.units")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--only", required=True, help="a file with the tests to run, one per line")
+
+
+def pytest_configure():
+    if not STOCK_SALT:
+        cluster.install()
+
+
+def pytest_collection_modifyitems(config, items):
+    wanted = set(pathlib.Path(config.getoption("--only")).read_text().splitlines())
+    items[:] = [item for item in items if item.nodeid.removeprefix("tests/") in wanted]
+
+    for module in {item.module for item in items if hasattr(item.module, "TEST_REPO")}:
+        repository.substitute(module)
+
+    # These tests need the network only for packages, which the sandbox has in a local repository.
+    for item in items:
+        if "test_pkg.py" in item.nodeid:
+            item.own_markers[:] = [
+                marker for marker in item.own_markers if marker.name != "requires_network"
+            ]
