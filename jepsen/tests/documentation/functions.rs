@@ -79,7 +79,9 @@ fn properties(entry: &Entry) -> Vec<String> {
             Flag::RunsCodeIn(parameter) => {
                 format!("A caller who passes `{parameter}` {NEEDS_CMD_RUN}.")
             }
-            Flag::RevealsSecrets => format!("It returns secrets, so the caller {NEEDS_CMD_RUN}."),
+            Flag::RevealsSecrets => {
+                format!("It can reveal secrets, so the caller {NEEDS_CMD_RUN}.")
+            }
             Flag::SetsGrain => {
                 format!("A caller who sets more than a plain word {NEEDS_CMD_RUN}.")
             }

@@ -15,8 +15,9 @@ macro_rules! pages {
 }
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    alternatives archive cmd config cp cron disk file git grains group mine network pillar pip pkg
-    ps saltutil service state status sys sysctl system test timezone user
+    alternatives archive cmd config cp cron defaults disk file git grains group hashutil log match
+    mine network pillar pip pkg ps random saltutil service slsutil state status sys sysctl system
+    test timezone user
 };
 
 static STATE_PAGES: &[&str] = pages! { "states":

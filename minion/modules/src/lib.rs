@@ -49,6 +49,7 @@ mod postgres;
 pub mod preflight;
 mod ps;
 mod service;
+mod slsutil;
 mod ssh_auth;
 mod ssh_known_hosts;
 mod status;

@@ -6,8 +6,13 @@ use saltern_wire::catalog::{self, Parameter};
 use saltern_wire::{Map, Value};
 
 /// The limits of the state functions and the execution functions, by module.
-const LIMITS: &[&[Limit]] =
-    &[crate::archive::LIMITS, crate::cmd::LIMITS, crate::file::LIMITS, crate::pkg::LIMITS];
+const LIMITS: &[&[Limit]] = &[
+    crate::archive::LIMITS,
+    crate::cmd::LIMITS,
+    crate::file::LIMITS,
+    crate::pkg::LIMITS,
+    crate::slsutil::LIMITS,
+];
 
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.
 pub fn of_state(function: &StateFunction, arguments: &Map, lookup: Lookup<'_>) -> Vec<Unsupported> {

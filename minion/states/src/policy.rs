@@ -6,7 +6,6 @@
 
 use crate::settings::SaltSettings;
 use saltern_modules::{Args, Invocation};
-use saltern_sls::Renderer;
 use saltern_wire::catalog::{self, Flag};
 
 /// The modules whose functions are never passed to stock Salt. In Salt, these modules have further
@@ -21,7 +20,6 @@ const NEVER_BRIDGED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "te
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge
         && catalog::find(function).is_none()
-        && !Renderer::has_function(function)
         && !saltern_bridge::needs_daemons(function)
         && function
             .split_once('.')

@@ -7,6 +7,7 @@
 use super::Renderer;
 use super::arguments::{Arguments, KEYWORD_ONLY};
 use super::filters::{self, digest, random_string, strftime};
+use crate::BASE;
 use crate::data::{
     self, Map, MergeStrategy, Value, ValueKind, deep_copy, fnmatch, get, items, list_of,
     lookup_path, map_of, merge, merge_in_place, pairs, python_str, template_error, to_json,
@@ -14,6 +15,7 @@ use crate::data::{
 };
 use crate::error::{Error, ErrorKind};
 use crate::matcher::parse_network;
+use saltern_wire::catalog;
 use saltern_wire::function::Invocation;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
@@ -32,7 +34,33 @@ type BuiltInFn = fn(&CallScope<'_>, &Arguments) -> Result;
 
 /// Returns the implementation of the execution function `name`, such as `pillar.get`, or `None` if
 /// it is not built in.
+///
+/// A function exists only if the catalog has a row for it. Jobs and templates therefore have the same functions, and each of them is documented.
 pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
+    implementation(name).filter(|_| catalog::find(name).is_some())
+}
+
+/// Checks that the catalog's row of `function` has a parameter for each of the `arguments`. Fails otherwise, because the function would discard that argument.
+pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<()> {
+    let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
+    let last_position = arguments.positional.len().checked_sub(1);
+    let has_surplus =
+        last_position.is_some_and(|last| catalog::by_position(parameters, last).is_none());
+    let mut keywords = arguments.keywords.iter().map(|(name, _)| name);
+
+    let problem = match keywords.find(|name| catalog::by_name(parameters, name).is_none()) {
+        Some(name) => format!("unknown argument {name:?}"),
+        None if has_surplus => "too many positional arguments".into(),
+        None => return Ok(()),
+    };
+    let usage = catalog::usage(function, parameters);
+    Err(template_error(format!(
+        "Passed invalid arguments to {function}: {problem}. Usage: {usage}"
+    )))
+}
+
+/// Returns the code of the execution function `name`, or `None` if this file has none.
+fn implementation(name: &str) -> Option<BuiltInFn> {
     Some(match name.split_once('.')? {
         // A number passed to `arguments`, `lookup_key` or `merge_all` is the position of an
         // argument in Salt's signature of the function. `scope.data()` is the pillar or the grains,
@@ -90,6 +118,7 @@ pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
         },
         // Reading the files of the tree.
         ("slsutil", "file_exists" | "dir_exists" | "path_exists") => path_exists,
+        ("slsutil", "findup") => find_upwards,
         ("cp", "list_master" | "list_master_dirs" | "list_states") => list_tree,
         ("cp", "get_file_str") => |scope, arguments| {
             Ok(scope
@@ -176,9 +205,14 @@ impl CallScope<'_> {
     /// Reads the file that the argument `path` names. A `salt://` URL is read from the tree, and
     /// any other path from the host. Returns `None` if the tree has no such file.
     fn read_file(&self, arguments: &Arguments) -> Result<Option<Vec<u8>>> {
-        let url = arguments.text(0, "path")?;
-        let environment = arguments.text_or(1, "saltenv", self.environment);
+        self.read_path(
+            &arguments.text(0, "path")?,
+            &arguments.text_or(1, "saltenv", self.environment),
+        )
+    }
 
+    /// Reads the file at `url`, as [`CallScope::read_file`] does. `environment` applies unless the URL names its own.
+    fn read_path(&self, url: &str, environment: &str) -> Result<Option<Vec<u8>>> {
         let Some(path) = url.strip_prefix("salt://") else {
             let call = Invocation {
                 function: "file.read".into(),
@@ -190,7 +224,7 @@ impl CallScope<'_> {
             return Ok(content.as_str().map(Vec::from));
         };
 
-        let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, &environment));
+        let (path, environment) = path.split_once("?saltenv=").unwrap_or((path, environment));
         self.renderer.tree().read(environment, path).map_err(to_template_error)
     }
 }
@@ -439,14 +473,21 @@ fn merge_all(maps: &[Value], arguments: &Arguments, strategy_position: usize) ->
 /// become template variables.
 fn slsutil_renderer(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let path = arguments.text_or(0, "path", "");
-    let source =
-        match arguments.truthy(1, "string") {
-            Some(source) => python_str(&source),
-            None => String::from_utf8(scope.read_file(arguments)?.ok_or_else(|| {
-                template_error(format!("slsutil.renderer: file {path} not found"))
-            })?)
-            .map_err(to_template_error)?,
-        };
+    if path.is_empty() == arguments.truthy(1, "string").is_none() {
+        return Err(template_error(
+            "slsutil.renderer needs either a path or a string; pass one of them",
+        ));
+    }
+
+    let source = match arguments.truthy(1, "string") {
+        Some(source) => python_str(&source),
+        None => String::from_utf8(
+            scope.read_path(&path, &arguments.text_or(KEYWORD_ONLY, "saltenv", BASE))?.ok_or_else(
+                || template_error(format!("slsutil.renderer: file {path} not found")),
+            )?,
+        )
+        .map_err(to_template_error)?,
+    };
 
     // A `#!` line in the source overrides `default_renderer`. Jinja alone gives text instead of
     // data.
@@ -501,12 +542,43 @@ fn path_exists(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let paths = scope
         .renderer
         .tree()
-        .list(&arguments.text_or(1, "saltenv", scope.environment))
+        .list(&arguments.text_or(1, "saltenv", BASE))
         .map_err(to_template_error)?;
     let path = arguments.text(0, "path")?;
     let file = scope.short_name() != "dir_exists" && paths.contains(&path);
     Ok((file || (scope.short_name() != "file_exists" && paths.contains(&format!("{path}/"))))
         .into())
+}
+
+/// Implements `slsutil.findup`, which looks for a name in a directory of the tree and in the directories above it.
+fn find_upwards(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let environment = arguments.text_or(2, "saltenv", BASE);
+    let paths = scope.renderer.tree().list(&environment).map_err(to_template_error)?;
+    let exists = |path: &str| paths.iter().any(|known| known.trim_end_matches('/') == path);
+
+    let start = arguments.text_or(0, "startpath", "");
+    let mut directories = Vec::new();
+    for part in start.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part == ".." {
+            directories.pop();
+        } else {
+            directories.push(part);
+        }
+    }
+    if !directories.is_empty() && !exists(&directories.join("/")) {
+        return Err(template_error(format!("Starting path not found in the state tree: {start}")));
+    }
+
+    let names: Vec<String> =
+        items(&arguments.required(1, "filenames")?).iter().map(python_str).collect();
+    for depth in (0..=directories.len()).rev() {
+        let prefix: String = directories[..depth].iter().flat_map(|part| [*part, "/"]).collect();
+        let mut candidates = names.iter().map(|name| format!("{prefix}{name}"));
+        if let Some(path) = candidates.find(|path| exists(path)) {
+            return Ok(path.into());
+        }
+    }
+    Err(template_error("File pattern(s) not found in path ancestry"))
 }
 
 /// Implements `cp.list_master`, `cp.list_master_dirs` and `cp.list_states`, which list the files,

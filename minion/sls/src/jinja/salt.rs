@@ -105,6 +105,7 @@ impl Salt {
             .needs_salt(&self.renderer.0.minion, function, &to_call)
             .map_err(crate::Error::into_jinja)?;
         if !needs_salt && let Some(built_in) = functions::find_built_in(function) {
+            functions::check_arguments(function, &arguments)?;
             return built_in(
                 &CallScope { renderer: &self.renderer, environment: &self.environment, function },
                 &arguments,

@@ -615,4 +615,23 @@ mod tests {
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");
         }
     }
+
+    /// Pillar templates need these functions on masters, which have no modules. The tests of `saltern-minion call` compare the two implementations.
+    #[test]
+    fn only_these_functions_are_implemented_by_both_the_renderer_and_a_module() {
+        let rows = catalog::all().filter(|entry| entry.runner != Runner::Engine);
+        let mut names: Vec<&str> = rows.map(|entry| entry.name).collect();
+        names.retain(|name| Renderer::has_function(name));
+        names.sort_unstable();
+
+        let expected = [
+            "cp.hash_file",
+            "grains.get",
+            "grains.item",
+            "grains.items",
+            "status.time",
+            "test.echo",
+        ];
+        assert_eq!(names, expected);
+    }
 }

@@ -76,7 +76,11 @@ impl Engine {
         };
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
-        self.apply_call_options(&args)?;
+
+        // These functions have arguments with the names of run options, but with other meanings.
+        if entry.name != "pillar.filter_by" && !entry.name.starts_with("slsutil.") {
+            self.apply_call_options(&args)?;
+        }
         if let Some(result) = modules::limits::divert(&self.host, call) {
             return result;
         }

@@ -38,7 +38,7 @@ impl StateSandbox {
         sandbox
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
@@ -88,7 +88,7 @@ impl StateSandbox {
     }
 
     /// Asserts that the call `line` exits with `code` and that its output contains all `parts`.
-    fn assert_fails(&self, line: &str, code: i32, parts: &[&str]) {
+    pub(super) fn assert_fails(&self, line: &str, code: i32, parts: &[&str]) {
         let (actual_code, value, stderr) = wait_for_exit(self.start(line));
         let output = format!("{value} {stderr}");
         assert!(

@@ -2,5 +2,7 @@
 
 mod cases;
 mod command;
+mod limits;
 mod masking;
+mod shared_functions;
 pub mod side;

@@ -112,13 +112,20 @@ fn only_these_functions_change_something_and_may_be_repeated() {
 #[test]
 fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones() {
     let expected = "
-        config.get cp.list_master cp.list_master_dirs cp.list_states pillar.get pillar.item
-        pillar.items pillar.keys pillar.ls pillar.obfuscate pillar.raw saltutil.kill_job
-        saltutil.refresh_grains saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains
-        saltutil.sync_modules saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers
-        saltutil.sync_states saltutil.sync_utils state.plan state.running state.shadow
-        state.show_highstate state.show_low_sls state.show_lowstate state.show_sls state.show_states
-        state.show_top state.test
+        config.get config.option cp.list_master cp.list_master_dirs cp.list_states defaults.deepcopy
+        defaults.merge defaults.update grains.equals grains.filter_by grains.has_value grains.ls
+        hashutil.digest hashutil.md5_digest hashutil.sha256_digest hashutil.sha512_digest
+        log.critical log.debug log.error log.exception log.info log.warning match.glob match.grain
+        match.grain_pcre match.ipcidr match.list match.pcre network.calc_net network.ip_in_subnet
+        pillar.data pillar.fetch pillar.get pillar.item pillar.items pillar.keys pillar.ls
+        pillar.obfuscate pillar.raw random.get_str saltutil.kill_job saltutil.refresh_grains
+        saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains saltutil.sync_modules
+        saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers saltutil.sync_states
+        saltutil.sync_utils slsutil.boolstr slsutil.deserialize slsutil.dir_exists
+        slsutil.file_exists slsutil.findup slsutil.merge slsutil.merge_all slsutil.path_exists
+        slsutil.serialize slsutil.update state.plan state.running state.shadow state.show_highstate
+        state.show_low_sls state.show_lowstate state.show_sls state.show_states state.show_top
+        state.test
     ";
     assert_eq!(added_by(Flag::AllowedInShadow, Flag::StrictlyReadOnly), names(expected));
 }
@@ -134,7 +141,7 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
-        git.config_set state.high state.single state.template_str test.cross_test
+        git.config_set slsutil.renderer state.high state.single state.template_str test.cross_test
     ";
     assert_eq!(with_flag(Flag::RunsCode), names(expected));
 }
@@ -143,6 +150,14 @@ fn these_functions_always_need_the_grant_for_any_command() {
 fn the_options_of_a_minion_need_the_grant_for_any_command() {
     let call = crate::function::Invocation::from_words("test.get_opts", &[]).expect("a call");
     assert_eq!(call.nested()[0].function, "cmd.run");
+}
+
+#[test]
+fn functions_that_test_pillar_values_against_a_pattern_reveal_secrets() {
+    let expected = "
+        match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre pillar.filter_by
+    ";
+    assert!(with_flag(Flag::RevealsSecrets).is_superset(&names(expected)));
 }
 
 #[test]
@@ -157,9 +172,9 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
-        cp.get_dir:template cp.get_file:template pillar.items:pillar pkg.install:sources
-        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
-        state.highstate:pillar state.plan:pillar state.show_highstate:pillar
+        cp.get_dir:template cp.get_file:template pillar.data:pillar pillar.items:pillar
+        pkg.install:sources state.apply:pillar state.apply_plan:pillar state.deploy:pillar
+        state.high:pillar state.highstate:pillar state.plan:pillar state.show_highstate:pillar
         state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
         state.sls_id:pillar state.template_str:pillar state.test:pillar state.top:pillar
@@ -170,7 +185,10 @@ fn these_parameters_need_the_grant_for_any_command() {
 
 #[test]
 fn every_parameter_for_pillar_data_is_marked_as_code() {
-    for entry in all().filter(|entry| entry.has_parameter("pillar")) {
+    // The parameter of `pillar.filter_by` is a key, and not data.
+    for entry in
+        all().filter(|entry| entry.has_parameter("pillar") && entry.name != "pillar.filter_by")
+    {
         assert!(entry.has(Flag::RunsCodeIn("pillar")), "{}", entry.name);
     }
 }
@@ -207,7 +225,9 @@ fn indirect_calls_of_these_functions_use_no_shell() {
 fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
     let prefixes = ["state.", "cp.", "pillar.", "config.", "saltutil.sync_"];
     for entry in all() {
-        let expected = prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
+        let loads_pillar =
+            entry.runner == Runner::Engine && entry.name != "saltutil.refresh_pillar";
+        let expected = loads_pillar || prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
         assert_eq!(needs_revisions(entry.name), expected, "{}", entry.name);
     }
 }

@@ -70,16 +70,20 @@ pub(in crate::jinja) fn strftime(time: &Zoned, format: &str) -> Result {
 /// Implements `random.get_str`, which returns a random string. The arguments give its length and
 /// the characters that it may contain.
 pub(in crate::jinja) fn random_string(host: &dyn Host, arguments: &Arguments) -> Result {
+    let is_printable = arguments.flag(7, "printable", false);
     let allowed = |c: &char| match c {
         'a'..='z' => arguments.flag(2, "lowercase", true),
         'A'..='Z' => arguments.flag(3, "uppercase", true),
         '0'..='9' => arguments.flag(4, "digits", true),
-        ' ' => arguments.flag(6, "whitespace", false),
+        '\t'..='\r' | ' ' => arguments.flag(6, "whitespace", false),
         _ => arguments.flag(5, "punctuation", true),
     };
 
-    let default_chars: String = (' '..='~').filter(allowed).collect();
-    let alphabet: Vec<char> = arguments.text_or(1, "chars", &default_chars).chars().collect();
+    let ascii = ('\t'..='\r').chain(' '..='~');
+    let default_chars: String = ascii.filter(|c| allowed(c) || is_printable).collect();
+    let chars = arguments.truthy(1, "chars").filter(|_| !is_printable);
+    let alphabet: Vec<char> =
+        chars.map_or(default_chars, |chars| python_str(&chars)).chars().collect();
     let drawn: Option<String> =
         (0..arguments.number(0, "length", 20)).map(|_| pick_random(host, &alphabet)).collect();
     drawn.map(Value::from).ok_or_else(|| {

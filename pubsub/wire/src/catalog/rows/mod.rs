@@ -20,6 +20,7 @@ mod network;
 mod pip;
 mod pkg;
 mod ps;
+mod renderer;
 mod saltutil;
 mod service;
 mod status;
@@ -49,6 +50,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     pip::ROWS,
     pkg::ROWS,
     ps::ROWS,
+    renderer::ROWS,
     saltutil::ROWS,
     service::ROWS,
     status::ROWS,

@@ -1,0 +1,92 @@
+//! Tests that a call which reaches a limit of a built-in function is refused before anything runs.
+
+use super::command::StateSandbox;
+
+/// A state that leaves the file `ran` behind, to show whether a run has started.
+const FIRST_STATE: &str = "first: {file.managed: [{name: TMP/ran}, {contents: x}]}";
+
+/// States that reach a limit, each with the minion's pillar and a part of the refusal.
+const STATES: &[(&str, &str, &str)] = &[
+    (
+        "{file.managed: [{source: 's3://bucket/x'}]}",
+        "{}",
+        "a source in s3:// is not built in; set `salt_bridge: true`",
+    ),
+    (
+        "{file.serialize: [{dataset: {a: b}}, {serializer_opts: [{default_style: '|'}]}]}",
+        "{}",
+        "the option 'default_style' of the serializer 'yaml' is not built in",
+    ),
+    (
+        "{module.run: [{slsutil.serialize: [toml, {obj: 1}]}]}",
+        "{}",
+        "the serializer 'toml' is not built in",
+    ),
+    (
+        "{test.nop: [{onlyif: [{fun: slsutil.merge, args: [{}, {}, list]}]}]}",
+        "{}",
+        "the merging strategy 'list' is not built in",
+    ),
+];
+
+/// Calls that reach a limit, each with the minion's pillar and a part of the refusal.
+const CALLS: &[(&str, &str, &str)] = &[
+    ("slsutil.deserialize json 1 strict=False", "{}", "the option 'strict' of slsutil.deserialize"),
+    (
+        "slsutil.merge {} {} renderer=yamlex",
+        "{}",
+        "the merging strategy 'aggregate' is not built in",
+    ),
+];
+
+fn sandbox(state: &str, pillar: &str) -> StateSandbox {
+    StateSandbox::new(&[
+        ("salt/a.sls", &format!("{FIRST_STATE}\nTMP/second: {state}\n")),
+        ("pillar/top.sls", "base: {'*': [data]}"),
+        ("pillar/data.sls", pillar),
+    ])
+}
+
+/// Adds `settings`, which are lines of YAML, to the configuration of the minion in `sandbox`.
+fn configure(sandbox: &StateSandbox, settings: &str) {
+    let configuration = std::fs::read_to_string(sandbox.path("minion.yaml")).expect("written");
+    sandbox.write("minion.yaml", &format!("{configuration}{settings}\n"));
+}
+
+#[test]
+fn a_state_that_reaches_a_limit_refuses_the_run_before_its_first_state() {
+    for (state, pillar, refusal) in STATES {
+        let sandbox = sandbox(state, pillar);
+        sandbox.assert_fails("state.apply a", 1, &["a.sls:2: ", refusal]);
+        assert!(!sandbox.path("ran").exists(), "{state}");
+    }
+}
+
+#[test]
+fn a_job_that_reaches_a_limit_fails() {
+    for (call, pillar, refusal) in CALLS {
+        sandbox("test.nop", pillar).assert_fails(call, 1, &[refusal]);
+    }
+}
+
+#[test]
+fn a_system_without_a_package_provider_is_refused_in_states_templates_and_jobs() {
+    let sandbox = sandbox("pkg.installed", "{}");
+    sandbox.write("salt/b.sls", "{{ salt['pkg.version_cmp']('1', '2') }}");
+    configure(&sandbox, "grains: {os_family: Gentoo}");
+
+    let refusal = "package management on os_family 'Gentoo' is not built in; set `salt_bridge";
+    for call in ["state.apply a", "state.apply b", "pkg.version vim"] {
+        sandbox.assert_fails(call, 1, &[refusal]);
+    }
+    assert!(!sandbox.path("ran").exists());
+}
+
+#[test]
+fn shadow_mode_passes_no_call_of_a_built_in_function_to_salt() {
+    let sandbox = sandbox("test.nop", "{}");
+    configure(&sandbox, "shadow: true\nsalt_bridge: true");
+
+    let refusal = "the serializer 'toml' is not supported; call the function without it";
+    sandbox.assert_fails("slsutil.serialize toml 1", 1, &[refusal]);
+}

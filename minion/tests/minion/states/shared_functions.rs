@@ -1,0 +1,73 @@
+//! Tests that jobs and templates have the same execution functions, with the same results.
+
+use super::command::StateSandbox;
+use serde_json::json;
+
+fn sandbox() -> StateSandbox {
+    StateSandbox::new(&[
+        ("salt/web/map.jinja", "x"),
+        ("salt/web/config/init.sls", ""),
+        ("pillar/top.sls", "base: {'*': [role]}"),
+        ("pillar/role.sls", "role: web"),
+    ])
+}
+
+#[test]
+fn the_functions_of_templates_can_be_called_by_hand() {
+    let sandbox = sandbox();
+    for (call, expected) in [
+        ("match.compound 'web-* and I@role:web'", json!(true)),
+        ("match.glob 'db-*'", json!(false)),
+        ("grains.has_value kernel", json!(true)),
+        ("config.option role", json!("web")),
+        ("pillar.fetch role", json!("**********")),
+        ("pillar.filter_by '{web: 80, db: 5432}' role", json!(80)),
+        ("defaults.merge '{a: {b: 1}}' '{a: {c: 2}}'", json!({"a": {"b": 1, "c": 2}})),
+        ("slsutil.findup web/config '[x, map.jinja]'", json!("web/map.jinja")),
+        ("slsutil.renderer string='a: {{ test }}' test=7", json!({"a": 7})),
+        ("random.get_str 3 chars=a", json!("aaa")),
+    ] {
+        assert_eq!(sandbox.call(call), expected, "{call}");
+    }
+}
+
+#[test]
+fn the_functions_of_templates_report_invalid_arguments() {
+    let sandbox = sandbox();
+    sandbox.write("salt/a.sls", "{{ salt['grains.has_value']('os', colour='red') }}");
+    sandbox.write("salt/b.sls", "{{ salt['match.ipcidr']('10.0.0.0/8', 'x', 'y', 'z') }}");
+
+    for (call, message) in [
+        ("state.apply a", "Passed invalid arguments to grains.has_value: unknown argument"),
+        ("state.apply b", "too many positional arguments. Usage: match.ipcidr(tgt"),
+        ("slsutil.findup db x", "Starting path not found in the state tree: db"),
+        ("slsutil.findup web x", "File pattern(s) not found in path ancestry"),
+        ("slsutil.renderer", "slsutil.renderer needs either a path or a string; pass one of them"),
+    ] {
+        sandbox.assert_fails(call, 1, &[message]);
+    }
+}
+
+/// These functions have a second implementation in the renderer, for pillar templates on masters.
+#[test]
+fn a_module_and_the_renderer_give_the_same_result() {
+    let sandbox = sandbox();
+    for (function, argument) in [
+        ("cp.hash_file", "salt://web/map.jinja"),
+        ("grains.get", "kernel"),
+        ("grains.get", "no:such"),
+        ("grains.item", "kernel"),
+        ("status.time", "%Y"),
+        ("test.echo", "x"),
+    ] {
+        let template = format!("value: {{{{ salt['{function}']('{argument}')|tojson }}}}");
+        sandbox.write("salt/call.jinja", &template);
+
+        let rendered = sandbox.call("slsutil.renderer salt://call.jinja");
+        assert_eq!(
+            rendered["value"],
+            sandbox.call(&format!("{function} {argument}")),
+            "{function}"
+        );
+    }
+}
