@@ -26,6 +26,10 @@ pub const APPLY_PLAN: &str = "state.apply_plan";
 /// when they reconnect.
 pub const DEPLOY: &str = "state.deploy";
 
+/// The JSON key that marks the return of `state.apply_plan` from a minion that had already applied
+/// the plan. Its value is the id of the job that did so.
+pub const APPLIED_BY_KEY: &str = "__applied_by__";
+
 /// The JSON key that holds a Salt state's hash in the return of `state.plan` (a dry run that can be
 /// applied later).
 pub const HASH_KEY: &str = "__hash__";

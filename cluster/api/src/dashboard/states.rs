@@ -91,6 +91,10 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
             h2 { "No changes needed" }
             (minion_links(job.jid, &job.unchanged))
         }
+        @if !job.applied_before.is_empty() {
+            h2 { "Applied before, and not checked again" }
+            (minion_links(job.jid, &job.applied_before))
+        }
         @if !job.commands.is_empty() {
             h2 { "Commands run during the dry run" }
             (render_first(ENTRIES_MAX, job.commands.keys(), |command| html! {

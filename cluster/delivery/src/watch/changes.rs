@@ -16,7 +16,7 @@ use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, 
 use saltern_wire::catalog;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::ReturnRecord;
-use saltern_wire::plan::{CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
+use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +88,7 @@ pub fn changes(
         revisions: stored.job.revisions.unwrap_or_default(),
         changes: Default::default(),
         unchanged: Default::default(),
+        applied_before: Default::default(),
         errors: Default::default(),
         commands: Default::default(),
         missing: Default::default(),
@@ -287,7 +288,12 @@ impl ChangesBuilder {
         }
 
         if states.iter().all(|state| state.status == StateStatus::Unchanged) {
-            self.changes.unchanged.push(minion.clone());
+            let mut entries = outcome.value.as_object().into_iter().flatten();
+            if entries.any(|(_, entry)| entry.get(APPLIED_BY_KEY).is_some()) {
+                self.changes.applied_before.push(minion.clone());
+            } else {
+                self.changes.unchanged.push(minion.clone());
+            }
         }
 
         // Merge every state that is not unchanged with the equal results of other minions. A

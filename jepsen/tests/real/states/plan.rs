@@ -238,7 +238,7 @@ impl PlanScenario {
         self.check_output(
             &format!("saltern apply {plan} 'minion-[12]'"),
             1,
-            &["has already applied part of this plan", "1 unchanged"],
+            &["has already applied part of this plan", "1 applied before"],
         )?;
         self.check_file_contents("shop.conf", "two mine two two one")?;
         self.check_file_contents("hidden", "two two mine two one")?;

@@ -143,6 +143,7 @@ fn summary(report: &JobChanges) -> String {
     let counts = [
         (changed.len(), "with changes"),
         (report.unchanged.len(), "unchanged"),
+        (report.applied_before.len(), "applied before and not checked again"),
         (failed.len(), "with failures"),
         (report.missing.len(), "did not return"),
     ];

@@ -22,6 +22,10 @@ pub struct JobChanges {
     pub changes: Vec<GroupedChange>,
     /// The minions on which no state needs a change.
     pub unchanged: Vec<MinionId>,
+    /// The minions that were left alone, because an earlier job had applied the plan there. They
+    /// were not checked, so they may have changed since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub applied_before: Vec<MinionId>,
     /// The errors that prevented any state from running, each with the affected minions.
     pub errors: BTreeMap<String, Vec<MinionId>>,
     /// The commands that the state tree executed even though the job was a dry run, each with the

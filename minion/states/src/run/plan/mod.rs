@@ -29,7 +29,7 @@ use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
-    CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, deployment_scope,
+    APPLIED_BY_KEY, CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
@@ -362,6 +362,7 @@ fn already_applied_result(plan: PlanId, by: JobId) -> FunctionOutput {
         "comment": comment,
         "__id__": "plan",
         "__run_num__": 0,
+        APPLIED_BY_KEY: by,
     });
     json!({ format!("state_|-plan_|-{plan}_|-apply_plan"): entry }).into()
 }
