@@ -41,6 +41,14 @@ install:
   file.managed: [contents: ours]
 ";
 
+/// An SLS file with a common mistake: its first state removes the file that the second one manages.
+const CLEANED: &str = "\
+/conf.d:
+  file.directory: [clean: True]
+/conf.d/site:
+  file.managed: [contents: site]
+";
+
 /// The message for a state that is refused because the host changed after planning.
 const HOST_CHANGED: &str = "Refused: the host has changed since the plan was made; make a new plan";
 
@@ -67,6 +75,7 @@ async fn a_plan_does_what_it_showed_and_offline_minions_catch_up() -> anyhow::Re
     scenario.changes_since_planning_are_refused(&plan)?;
     scenario.an_offline_minion_gets_the_newest_deployment()?;
     scenario.unplanned_side_effects_are_refused()?;
+    scenario.a_removed_file_is_restored_by_its_state()?;
     scenario.permissions_apply_to_the_planned_call()?;
     scenario.mistakes_get_helpful_errors(&plan)
 }
@@ -82,6 +91,7 @@ impl PlanScenario {
             ("top.sls", "base: {'*': [shop]}"),
             ("shop.sls", SHOP),
             ("surprise.sls", SURPRISE),
+            ("cleaned.sls", CLEANED),
             ("colour", colour),
         ] {
             std::fs::write(self.test_cluster.dir.path().join("salt").join(name), text)?;
@@ -303,6 +313,13 @@ impl PlanScenario {
         self.run("cd minion-1 && test -e default-site && grep theirs colour && grep ours new")?;
         self.plan("minion-1 surprise", 0, &["runs every time: cmd.run", "intended: file.absent"])
             .map(drop)
+    }
+
+    /// Checks that a plan shows and allows the repair of a file that an earlier state removes.
+    fn a_removed_file_is_restored_by_its_state(&self) -> anyhow::Result<()> {
+        self.run("saltern run minion-1 state.apply cleaned")?;
+        let plan = self.plan("minion-1 cleaned", 0, &["removed_by: /conf.d"])?;
+        self.run(&format!("saltern apply {plan} && grep site minion-1/conf.d/site")).map(drop)
     }
 
     /// Checks that a limited token may apply a plan (a stored dry run) only on its own targets, and

@@ -16,6 +16,7 @@ mod applied;
 mod digest;
 mod guard;
 mod inputs;
+mod removals;
 
 pub(super) use inputs::RecordingTree;
 
@@ -25,6 +26,7 @@ use applied::AppliedRecord;
 use digest::{Digest, DigestKey};
 use guard::{Guard, PlanStateHash};
 use inputs::Inputs;
+use removals::Removals;
 use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
@@ -48,6 +50,8 @@ pub(super) struct Observer<'a> {
     states: BTreeMap<String, StateObservation>,
     /// The plan to enforce, if the run applies one.
     guard: Option<Guard>,
+    /// The paths that earlier states would remove, if the run makes a plan.
+    removals: Option<Removals>,
 }
 
 /// The observations from the latest call of one state's function.
@@ -87,7 +91,7 @@ impl Engine {
     /// of the change, such as drift.
     fn plan(&self, low: Low, lock: Option<&RunLock>) -> FunctionOutput {
         let run_digest = self.digest_of(&low);
-        let mut observer = Observer::new(self, None);
+        let mut observer = Observer::for_planning(self);
         let (mut returned, run) = self.apply(low, lock, true, &mut observer);
 
         let applied = AppliedRecord::load(&self.data_dir);
@@ -156,7 +160,7 @@ impl Engine {
         let planned: Vec<PlanStateHash> =
             planned.iter().filter_map(|text| PlanStateHash::parse(text)).collect();
         let run_digest = self.digest_of(&low);
-        let mut observer = Observer::new(self, None);
+        let mut observer = Observer::for_planning(self);
 
         if planned.iter().any(|hash| hash.run != run_digest) {
             return Err(format!(
@@ -254,7 +258,12 @@ impl Engine {
 
 impl<'a> Observer<'a> {
     fn new(engine: &'a Engine, guard: Option<Guard>) -> Self {
-        Self { engine, states: BTreeMap::new(), guard }
+        Self { engine, states: BTreeMap::new(), guard, removals: None }
+    }
+
+    /// Creates an observer for the dry run that makes a plan, or that repeats it for comparison.
+    fn for_planning(engine: &'a Engine) -> Self {
+        Self { removals: Some(Removals::default()), ..Self::new(engine, None) }
     }
 
     /// Returns whether the run is restricted to the changes of a plan.
@@ -287,7 +296,10 @@ impl<'a> Observer<'a> {
         let test = call.test;
         let reacted = call.changed.is_some();
         let mut inputs = Inputs::of_arguments(engine.digest_key(), &call.arguments);
-        let report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
+        let mut report = engine.tree.record(&mut inputs, || engine.call_state(call))?;
+        if let Some(removals) = &mut self.removals {
+            report = removals.predict(&state, report);
+        }
         let overwritten = if test { self.overwritten_digest(&state, &report) } else { None };
         self.states.insert(state.tag(), StateObservation { inputs, reacted, overwritten });
         Ok(report)
