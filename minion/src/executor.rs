@@ -146,6 +146,13 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
+    /// Adds the results of the states that job `jid` had finished to `outcome`, which reports that
+    /// the job was interrupted.
+    fn with_partial_results(&self, jid: JobId, outcome: Outcome) -> Outcome {
+        let _ = jid;
+        outcome
+    }
+
     /// Returns the description of a started job, or `None` if the executor has no record of it.
     fn started_job(&self, jid: JobId) -> Option<JobSpec>;
 

@@ -14,7 +14,7 @@ use saltern_wire::codec::{decode, encode};
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::limits::{RETURN_BYTES_MAX, RETURN_PART_BYTES_MAX};
-use saltern_wire::{JobId, Value, fault_point};
+use saltern_wire::{JobId, Value, fault_point, shorten_details};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,6 +24,10 @@ const FILE_BYTES_MAX: u64 = RETURN_BYTES_MAX as u64 + DIGEST_BYTES;
 
 /// The length in bytes of the digest at the start of an outbox file.
 const DIGEST_BYTES: u64 = 32;
+
+/// The lengths in bytes to which the diffs and comments of an oversized state run are cut. They are
+/// tried in this order.
+const DETAIL_LIMITS_BYTES: [usize; 4] = [256 << 10, 16 << 10, 1 << 10, 64];
 
 /// An I/O error from reading or writing the outbox of job outcomes.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +40,9 @@ pub struct OutboxError {
 }
 
 /// Writes the outcome of job `jid` to the outbox directory `dir`, and returns when it is on disk.
-/// An outcome above the size limit for returns is replaced by a failure that explains this.
+///
+/// A state run above the size limit for returns is shortened. Any other outcome above the limit is
+/// replaced by a failure that explains this.
 ///
 /// Fails if the file cannot be written.
 pub fn write(
@@ -47,7 +53,7 @@ pub fn write(
 ) -> Result<(), OutboxError> {
     let mut body = encode(outcome);
     if body.len() > RETURN_BYTES_MAX {
-        body = encode(&oversized(outcome, body.len()));
+        body = encode_shortened(outcome).unwrap_or_else(|| encode(&oversized(outcome, body.len())));
     }
 
     let mut bytes = blake3::hash(&body).as_bytes().to_vec();
@@ -61,6 +67,22 @@ pub fn write(
     written.map_err(|source| OutboxError { path, source })?;
     fault_point!("outbox.rename.after");
     Ok(())
+}
+
+/// Encodes the outcome of a state run with its details shortened until it fits into a return.
+/// Returns `None` if `outcome` is not a state run, or if it is too large even without details.
+fn encode_shortened(outcome: &Outcome) -> Option<Vec<u8>> {
+    for bytes_max in DETAIL_LIMITS_BYTES {
+        let mut shortened = outcome.clone();
+        if !shorten_details(&mut shortened.value, bytes_max) {
+            return None;
+        }
+        let body = encode(&shortened);
+        if body.len() <= RETURN_BYTES_MAX {
+            return Some(body);
+        }
+    }
+    None
 }
 
 /// Returns the failure that replaces `outcome`, whose encoded size of `len` bytes is over the
@@ -290,6 +312,24 @@ mod tests {
 
         let aside = disk.read(&path.with_extension("aside"), 1 << 20).expect("read");
         assert_eq!(aside, Some(bytes), "the damaged file is saved for an operator");
+    }
+
+    #[test]
+    fn an_oversized_state_run_keeps_every_result_with_shortened_diffs() {
+        let diff = "é".repeat(RETURN_BYTES_MAX / 20);
+        let entry = serde_json::json!({"result": true, "comment": "", "changes": {"diff": diff}});
+        let results = (0..20).map(|n| (format!("file_|-{n}_|-{n}_|-managed"), entry.clone()));
+        let mut outbox = Outbox::open(Arc::new(MemoryDisk::default()), "/o".into()).expect("opens");
+
+        outbox.put(jid(1), &Outcome { value: results.collect(), ..outcome("") }).expect("written");
+
+        let outcome = join_parts(&outbox.load(jid(1)).expect("read"));
+        let results = outcome.value.as_object().expect("results");
+        assert!(outcome.success && results.len() == 20);
+        for entry in results.values() {
+            let diff = entry["changes"]["diff"].as_str().expect("a diff");
+            assert!(diff.starts_with("éé") && diff.ends_with("more bytes were omitted]"));
+        }
     }
 
     #[test]

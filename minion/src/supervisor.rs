@@ -150,6 +150,10 @@ impl Executor for SupervisedExecutor {
         saltern_states::progress(self.dir.root(), jid)
     }
 
+    fn with_partial_results(&self, jid: JobId, outcome: Outcome) -> Outcome {
+        saltern_states::with_partial_results(self.dir.root(), jid, outcome)
+    }
+
     fn started_job(&self, jid: JobId) -> Option<JobSpec> {
         let read = self.dir.disk().read(&self.dir.job_started(jid), JOB_SPEC_BYTES_MAX as u64);
         decode(&read.ok()??).ok()
@@ -287,7 +291,8 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         biased;
         _ = sigterm.recv() => {
             let outcome = killed_outcome(&spec.function, &job_processes::kill_in_own_session(&jid.to_string()));
-            KnownSecrets::load(dir.root()).masked(outcome)
+            let outcome = KnownSecrets::load(dir.root()).masked(outcome);
+            saltern_states::with_partial_results(dir.root(), jid, outcome)
         }
         outcome = saltern_states::run(context, settings, location, spec.invocation()) => outcome,
     };

@@ -170,6 +170,11 @@ impl MinionDataDir {
         self.jobs().join(format!("{jid}.started"))
     }
 
+    /// Returns the path of the file in which job `jid` saves the results of its states as it runs.
+    pub fn job_results(&self, jid: JobId) -> PathBuf {
+        self.jobs().join(format!("{jid}.results"))
+    }
+
     /// Returns the ID under which the minion last ran, or `None` if it has never run.
     ///
     /// Fails if the file cannot be read or does not contain a valid ID.
@@ -336,7 +341,7 @@ impl MinionDataDir {
     ///
     /// Fails if a file cannot be removed.
     pub fn remove_job_markers(&self, jid: JobId) -> Result<(), DataDirError> {
-        for path in [self.job_started(jid), self.job_lock(jid)] {
+        for path in [self.job_results(jid), self.job_started(jid), self.job_lock(jid)] {
             self.disk.remove(&path).map_err(|source| DataDirError::Disk { path, source })?;
         }
         Ok(())

@@ -147,7 +147,8 @@ impl AgentCore {
 
         tracing::warn!(%jid, function, "job was interrupted by a crash and will not be restarted; \
                                         check the host before you run it again");
-        self.store_outcome(jid, interrupted_outcome(&function));
+        let outcome = self.executor.with_partial_results(jid, interrupted_outcome(&function));
+        self.store_outcome(jid, outcome);
     }
 
     /// Records that the delivery of these outcomes is finished, because the masters have committed

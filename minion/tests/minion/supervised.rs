@@ -99,6 +99,40 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
     minion.stop().await;
 }
 
+#[tokio::test]
+async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed() {
+    for signal in [Signal::KILL, Signal::TERM] {
+        let mut cluster = FakeCluster::new(&[1]);
+        let master = cluster.master(1).await;
+        let root = tempfile::tempdir().expect("a directory");
+        let mut config = cluster.config(root.path(), &[1]);
+        config.states.local = true;
+        let minion = start_minion(&cluster, config).await;
+        let waits = root.path().join("waits");
+        let sls = format!(
+            "quiet: test.nop\nchanged: test.succeed_with_changes\nfailed: test.fail_without_changes\n\
+             endless: {{cmd.run: [name: 'touch {}; sleep 600']}}",
+            waits.display()
+        );
+        let job = cluster.job("state.template_str", vec![json!(sls)]);
+        master.offer(&job, &master.identity);
+        poll_until("the last state", || waits.exists().then_some(())).await;
+
+        let spec = read_start_marker(root.path(), job.jid).expect("started");
+        kill_process(pid_of(&spec), signal).expect("ours");
+
+        let outcome = cluster.outcome(job.jid).await;
+        let results = outcome.value.as_object().expect("the results of states").values();
+        let results = Vec::from_iter(results.map(|entry| json!([entry["__id__"], entry["result"]])));
+        assert_eq!(
+            json!(results),
+            json!([["changed", true], ["failed", false], ["incomplete", false]])
+        );
+        assert!(!outcome.success);
+        minion.stop().await;
+    }
+}
+
 /// Each job runs in a supervisor process of its own, so it continues while the agent (the minion's
 /// main process) restarts.
 #[tokio::test]

@@ -90,7 +90,7 @@ mod word;
 
 pub use codec::{CodecError, decode, encode};
 pub use id::{ClusterId, JobId, LogIndex, MasterId, MinionId, Ordinal, RequestId};
-pub use state_result::StateResult;
+pub use state_result::{StateResult, shorten_details};
 pub use time::LogicalTime;
 
 /// A JSON value, such as a job argument, a minion's return or a grain. Objects preserve the order

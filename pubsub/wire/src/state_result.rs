@@ -67,3 +67,43 @@ impl StateResult {
         }
     }
 }
+
+/// Shortens the comments and changes in `results`, the return of a state run, and returns whether
+/// `results` has that form. Which states ran, changed something or failed stays visible.
+///
+/// Each string is cut to `bytes_max` bytes and says how much is missing. The changes of a state are
+/// replaced as a whole if they still have more than ten times that size. Mask secrets first, because
+/// a part of a secret is not recognised.
+pub fn shorten_details(results: &mut Value, bytes_max: usize) -> bool {
+    let is_state = |(tag, entry): (&String, &Value)| {
+        tag.contains("_|-") && entry.get("result").is_some() && entry.get("changes").is_some()
+    };
+    let Some(results) = results.as_object_mut().filter(|results| results.iter().all(is_state))
+    else {
+        return false;
+    };
+
+    for entry in results.values_mut() {
+        shorten_strings(&mut entry["comment"], bytes_max);
+        let changes = &mut entry["changes"];
+        shorten_strings(changes, bytes_max);
+        let bytes = changes.to_string().len();
+        if bytes > bytes_max.saturating_mul(10) {
+            *changes = json!({"omitted": format!("The changes have more than {bytes} bytes")});
+        }
+    }
+    true
+}
+
+/// Cuts every string in `value` to `bytes_max` bytes, and appends the number of omitted bytes.
+fn shorten_strings(value: &mut Value, bytes_max: usize) {
+    match value {
+        Value::String(text) if text.len() > bytes_max => {
+            let kept = text.floor_char_boundary(bytes_max);
+            *text = format!("{}\n[{} more bytes were omitted]", &text[..kept], text.len() - kept);
+        }
+        Value::Array(items) => items.iter_mut().for_each(|item| shorten_strings(item, bytes_max)),
+        Value::Object(map) => map.values_mut().for_each(|item| shorten_strings(item, bytes_max)),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}

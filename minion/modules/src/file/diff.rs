@@ -7,8 +7,8 @@ use similar::TextDiff;
 use similar::udiff::UnifiedHunkHeader;
 use std::time::Duration;
 
-/// The size in bytes of the largest file for which a diff is shown. All diffs of a state run must
-/// fit into one job return.
+/// The size in bytes of the largest file for which a diff is shown. The diffs of a job are also
+/// shortened if they do not fit into its return together.
 pub(super) const SHOWN_BYTES_MAX: u64 = 1 << 20;
 
 /// The number of bytes from which Salt decides whether a file is too binary for a diff.

@@ -6,6 +6,7 @@ use super::condition;
 use super::engine::{Engine, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::lock::RunLock;
+use super::partial;
 use super::plan::Observer;
 use super::validate::arguments_for;
 use jiff::Zoned;
@@ -48,6 +49,7 @@ impl Engine {
 
         let mut run = Run::new(low, StateRunOptions { test, failhard, mock });
         let mut last_progress = String::new();
+        let mut saved = 0;
         let mut aggregate = Aggregate::default();
         while let Some(call) = run.next(clock.monotonic().saturating_sub(started)) {
             if self.host.is_stopped() {
@@ -55,6 +57,10 @@ impl Engine {
             }
 
             self.record_results_for_salt(run.finished());
+            if !test {
+                self.save_partial_results(run.finished(), saved, &started_at);
+                saved = run.finished().len();
+            }
 
             // Report progress once per state, although a state may need several calls.
             let number = run.finished().len() + 1;
@@ -126,6 +132,20 @@ impl Engine {
             },
             run,
         )
+    }
+
+    /// Saves the results of the `finished` states that changed something or failed, if the run is a
+    /// job. The first `skipped` states were already considered.
+    fn save_partial_results(&self, finished: &[FinishedState], skipped: usize, started_at: &Zoned) {
+        let Some(jid) = self.host.context.job else { return };
+        for (number, finished) in finished.iter().enumerate().skip(skipped) {
+            if finished.report.has_changes() || finished.report.is_failure() {
+                let is_dry_run = false;
+                let entry = return_entry(number, finished, started_at, is_dry_run);
+                let secrets = &self.run_context.secrets;
+                partial::save(&self.data_dir, secrets, jid, finished.state.tag(), entry);
+            }
+        }
     }
 
     /// Performs one call that the state engine requests, such as a state function, a condition or a

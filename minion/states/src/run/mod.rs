@@ -23,6 +23,7 @@ mod engine;
 mod functions;
 mod limits;
 mod lock;
+mod partial;
 mod pillar;
 mod plan;
 mod prefetch;
@@ -37,6 +38,7 @@ mod validate;
 pub use assess::assess;
 pub use engine::{Engine, RunLocation};
 pub use lock::progress;
+pub use partial::with_partial_results;
 pub use validate::arguments_for;
 
 use crate::policy;

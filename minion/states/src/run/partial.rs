@@ -1,0 +1,73 @@
+//! Saves the results of a job's states while it runs, so that a run that is killed or crashes can
+//! still report what it did.
+//!
+//! Only states that changed something or failed are saved, so a run without changes writes nothing.
+//! The file has one line of JSON for each state, with its secrets masked. It is not synced, and an
+//! error in writing it does not stop the run. The last states may therefore be missing after a
+//! power failure or on a full disk.
+
+use crate::secrets::KnownSecrets;
+use saltern_modules::dir::MinionDataDir;
+use saltern_pubsub::disk::SystemDisk;
+use saltern_wire::job::Outcome;
+use saltern_wire::limits::RETURN_BYTES_MAX;
+use saltern_wire::{JobId, Map, Value, shorten_details};
+use serde_json::json;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The size in bytes above which a comment or a change of a saved state is shortened. Thousands of
+/// such states still fit into a return.
+const DETAIL_BYTES_MAX: usize = 2048;
+
+/// Saves `entry`, the result of the state with `tag`, for the job `jid`.
+pub(super) fn save(data_dir: &Path, secrets: &KnownSecrets, jid: JobId, tag: String, entry: Value) {
+    // Mask first, because a secret that is cut in half would no longer be recognised.
+    let mut line = json!({ tag: entry });
+    secrets.mask_json(&mut line);
+    shorten_details(&mut line, DETAIL_BYTES_MAX);
+
+    let file = File::options().append(true).create(true).mode(0o600).open(path(data_dir, jid));
+    if let Err(error) = file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes())) {
+        tracing::debug!(%error, "cannot save the result of a state before the end of the run");
+    }
+}
+
+/// Adds the saved results of the job `jid` to `outcome`, whose value is the message that says why
+/// the job ended early. Returns `outcome` as it is if no results were saved.
+///
+/// The new value has the form of a state run. The message becomes the comment of a last, failed
+/// state.
+pub fn with_partial_results(data_dir: &Path, jid: JobId, outcome: Outcome) -> Outcome {
+    let Ok(file) = File::open(path(data_dir, jid)) else { return outcome };
+
+    // A crash may have cut off the last line, which then fails to parse.
+    let lines = BufReader::new(file.take(RETURN_BYTES_MAX as u64)).lines().map_while(Result::ok);
+    let mut results: Map =
+        lines.filter_map(|line| serde_json::from_str::<Map>(&line).ok()).flatten().collect();
+    let run_numbers = results.values().filter_map(|entry| entry["__run_num__"].as_u64());
+    let Some(last_run_number) = run_numbers.max() else { return outcome };
+
+    let comment = format!(
+        "{}\nThe other results are those of the states that had changed something or failed. A \
+         state that was running is not among them.",
+        outcome.value.as_str().unwrap_or_default()
+    );
+    let entry = json!({
+        "name": "The run ended early",
+        "changes": {},
+        "result": false,
+        "comment": comment,
+        "__id__": "incomplete",
+        "__run_num__": last_run_number + 1,
+    });
+    results.insert("state_|-incomplete_|-The run ended early_|-apply".into(), entry);
+    KnownSecrets::load(data_dir).masked(Outcome { value: results.into(), ..outcome })
+}
+
+fn path(data_dir: &Path, jid: JobId) -> PathBuf {
+    MinionDataDir::at(Arc::new(SystemDisk), data_dir).job_results(jid)
+}
