@@ -9,11 +9,13 @@
 //! free space. It cannot help on a read-only disk. There, the minion refuses jobs with side
 //! effects, because without a journal it could start them twice.
 
-use crate::dir::MinionDataDir;
+use crate::dir::{MinionDataDir, RUN_LOCK_FILE};
 use rustix::fs::{Access, access, statvfs};
 use saltern_pubsub::disk::SystemDisk;
 use saltern_wire::io::Disk;
+use std::fs::File;
 use std::io::{ErrorKind, Result};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The number of placeholder files that reserve disk space for jobs on a full disk. A job uses
@@ -116,6 +118,12 @@ impl Reserve {
             access(&path, Access::WRITE_OK)?;
         }
 
+        // Create the lock of state runs now, so that the first run needs no inode for it.
+        let run_lock = dir.root().join(RUN_LOCK_FILE);
+        if !run_lock.exists() {
+            File::options().append(true).create(true).mode(0o600).open(run_lock)?;
+        }
+
         for file in self.files().filter(|file| !file.exists()) {
             // Use pseudo-random bytes, which no file system can compress or deduplicate.
             let mut bytes = vec![0; FILE_BYTES];
@@ -207,6 +215,16 @@ mod tests {
     use super::*;
     use rustix::io::Errno;
     use std::sync::Arc;
+
+    #[test]
+    fn the_lock_of_state_runs_exists_before_the_disk_is_full() {
+        let root = tempfile::tempdir().expect("a directory");
+        let dir = MinionDataDir::open(Arc::new(SystemDisk), root.path()).expect("opens");
+
+        assert_eq!(Reserve::of(root.path()).repair(&dir), None);
+
+        assert!(root.path().join(RUN_LOCK_FILE).is_file());
+    }
 
     #[test]
     fn the_reserve_is_used_only_for_small_writes_on_a_full_disk_and_is_refilled() {

@@ -29,6 +29,9 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The name of the file in the data directory that a state run locks.
+pub const RUN_LOCK_FILE: &str = "states.lock";
+
 /// The maximum size, in bytes, of the small files in the data directory, such as the master list or
 /// the grains set by `grains.setval`.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;

@@ -4,16 +4,14 @@
 //! The kernel releases the lock when its process exits, so a killed run never blocks a later one.
 //! The progress line is only informational, and a failure to write it does not stop the run.
 
+use saltern_modules::dir::RUN_LOCK_FILE;
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
 use std::fs::{DirBuilder, File, TryLockError};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The name of the lock file in the data directory.
-const FILE: &str = "states.lock";
 
 /// The delay between attempts to take the lock.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -37,11 +35,16 @@ impl RunLock {
         verb: &str,
         queue: bool,
     ) -> Result<Self, FunctionError> {
-        let path = data_dir.join(FILE);
+        let path = data_dir.join(RUN_LOCK_FILE);
         let lock_error = |error: io::Error| {
+            let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+            let remedy = if is_full {
+                "free some space or inodes on that file system"
+            } else {
+                "run as root, or set data_dir to a writable directory"
+            };
             FunctionError::Failed(format!(
-                "cannot lock {} for the state run: {error}; run as root, or set data_dir to a \
-                 writable directory",
+                "cannot lock {} for the state run: {error}; {remedy}",
                 path.display()
             ))
         };
@@ -90,8 +93,8 @@ impl RunLock {
     /// Returns the description and latest progress of the run that holds the lock, or `None` if no
     /// run is active.
     pub(super) fn holder(data_dir: &Path) -> io::Result<Option<String>> {
-        let file = match File::open(data_dir.join(FILE)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        let file = match File::open(data_dir.join(RUN_LOCK_FILE)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
         if is_granted(file.try_lock_shared())? {
