@@ -23,6 +23,7 @@ mod agent_functions;
 mod calls;
 mod connection;
 mod core;
+mod dial_warnings;
 mod grain_store;
 mod incoming;
 mod loop_handle;

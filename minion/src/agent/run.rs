@@ -4,6 +4,7 @@
 //! the master is lost, it switches to the standby session ([`super::standby`]) or dials the next
 //! master.
 
+use super::dial_warnings::DialWarnings;
 use super::connection::{Connection, ConnectionEvent};
 use super::core::{AgentCore, LoopReceivers};
 use super::incoming::ConnectionAction;
@@ -91,6 +92,7 @@ pub(super) struct AgentLoop {
     pub(super) standby_credit: Option<u64>,
     /// The number of times that the minion has dialled a master for its primary session.
     pub(super) attempts: u64,
+    dial_warnings: DialWarnings,
 }
 
 /// Runs the agent's event loop until `token` is cancelled, and publishes each change of its status
@@ -117,6 +119,7 @@ pub(super) async fn run(
         move_reason: None,
         standby_credit: None,
         attempts: 0,
+        dial_warnings: DialWarnings::default(),
     };
 
     let mut now = agent.core.io.clock.monotonic();
@@ -376,13 +379,21 @@ impl AgentLoop {
                 self.core.candidates.handle_slot(&address, slot, now, random);
             }
             Err(DialError::Failed(error)) => {
-                tracing::warn!(master = %address, %error, "cannot connect to master; retrying (if \
-                                                           this persists, check the network and \
-                                                           that the master is running)");
+                let warning = self.dial_warnings.count(address.to_string(), error.to_string(), now);
+                if let Some(attempts) = warning {
+                    tracing::warn!(
+                        master = %address,
+                        attempts,
+                        %error,
+                        "cannot connect to master; retrying (if this persists, check the network \
+                         and that the master is running)"
+                    );
+                }
                 let session_age = Duration::ZERO;
                 self.record_failure(&address, session_age, now);
             }
             Ok(session) => {
+                self.dial_warnings = DialWarnings::default();
                 self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
                 let timeouts = self.core.liveness_timeouts();
                 let mut connection = Connection::new(session, address, timeouts, now, &self.tasks);
