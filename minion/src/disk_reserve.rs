@@ -182,7 +182,7 @@ impl Disk for Reserve {
             Err(error) if is_full(&error) => {
                 // Truncate the partial write before the retry. If that fails, return a different
                 // kind of error, which prevents the retry.
-                let truncated = std::fs::File::options()
+                let truncated = File::options()
                     .write(true)
                     .open(path)
                     .and_then(|file| file.set_len(before.len()));

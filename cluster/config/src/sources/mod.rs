@@ -2,6 +2,7 @@
 //! pillar. They use Salt's key names.
 
 mod remote;
+mod written;
 
 pub use remote::{Location, RefType, Remote, RemoteEntry, RemoteOptions};
 

@@ -1,5 +1,6 @@
 //! Parses and validates the entries of `gitfs_remotes` and `git_pillar`.
 
+use super::written::WrittenEntry;
 use saltern_wire::files::{Environment, split_path};
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
@@ -9,7 +10,7 @@ use std::path::PathBuf;
 /// An entry of `gitfs_remotes` or `git_pillar` in Salt's format: a string, optionally with a list
 /// of options.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "Value")]
+#[serde(try_from = "WrittenEntry")]
 pub struct RemoteEntry {
     /// The string of the entry: `URL` in `gitfs_remotes`, and `BRANCH URL` in `git_pillar`.
     head: String,
@@ -90,10 +91,10 @@ pub enum RefType {
     Tag,
 }
 
-impl TryFrom<Value> for RemoteEntry {
+impl TryFrom<WrittenEntry> for RemoteEntry {
     type Error = String;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(WrittenEntry(value): WrittenEntry) -> Result<Self, String> {
         if let Some(head) = value.as_str() {
             return Ok(Self { head: head.into(), options: RemoteOptions::default() });
         }
@@ -244,7 +245,7 @@ mod tests {
 
     /// Parses and validates an entry of `gitfs_remotes`.
     fn parse(item: Value) -> Result<Remote, String> {
-        RemoteEntry::try_from(item)?.for_files(RemoteOptions::default())
+        RemoteEntry::try_from(WrittenEntry(item))?.for_files(RemoteOptions::default())
     }
 
     #[test]
@@ -280,7 +281,9 @@ mod tests {
 
     #[test]
     fn the_options_of_a_remote_win_over_the_global_keys() {
-        let entry = RemoteEntry::try_from(json!({"https://git.test/salt": [{"root": "own"}]}));
+        let entry = RemoteEntry::try_from(WrittenEntry(
+            json!({"https://git.test/salt": [{"root": "own"}]}),
+        ));
         let defaults = RemoteOptions {
             root: Some("global".into()),
             base: Some("trunk".into()),
