@@ -85,6 +85,9 @@ impl Invocation {
         let mut call = Self { function: function.into(), ..Self::default() };
         for (word, keyword) in words.iter().zip(classify_words(words, parameters)) {
             match keyword {
+                Some((name, word)) if is_file_content(function, name, word) => {
+                    call.put_keyword(name, word.into())?;
+                }
                 Some((name, word)) => {
                     let value = parse_value(catalog::by_name(parameters, name), word)?;
                     call.put_keyword(name, value)?;
@@ -253,6 +256,18 @@ impl Invocation {
     }
 }
 
+/// Returns whether `word`, the value of the keyword `name`, is the content of a file that must not be
+/// parsed as a list or mapping.
+///
+/// This is the case for `state.single … contents=` with JSON or a section of an INI file. A list of
+/// lines can still be passed as a JSON array.
+fn is_file_content(function: &str, name: &str, word: &str) -> bool {
+    function == "state.single"
+        && name == "contents"
+        && word.starts_with(['{', '['])
+        && serde_json::from_str::<Vec<serde::de::IgnoredAny>>(word).is_err()
+}
+
 /// Decides which command-line `words` are keyword arguments. Returns one item per word: the name
 /// and value for a keyword argument, or `None` for a positional argument.
 fn classify_words<'a>(
@@ -362,6 +377,18 @@ pub fn split_command_line(line: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_contents_of_a_single_state_stay_as_typed_unless_they_are_a_json_array() {
+        let contents = |word: &str| {
+            let words = ["file.managed", "/f", &format!("contents={word}")].map(String::from);
+            Invocation::from_words("state.single", &words).unwrap().keywords["contents"].clone()
+        };
+
+        assert_eq!(contents(r#"{"a": 1}"#), r#"{"a": 1}"#);
+        assert_eq!(contents("[main]"), "[main]");
+        assert_eq!(contents(r#"["a", "b"]"#), Value::from(["a", "b"]));
+    }
     use serde_json::json;
 
     /// Parses a command line that consists of a function name and its arguments.
