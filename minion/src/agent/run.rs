@@ -4,9 +4,9 @@
 //! the master is lost, it switches to the standby session ([`super::standby`]) or dials the next
 //! master.
 
-use super::dial_warnings::DialWarnings;
 use super::connection::{Connection, ConnectionEvent};
 use super::core::{AgentCore, LoopReceivers};
+use super::dial_warnings::DialWarnings;
 use super::incoming::ConnectionAction;
 use super::loop_handle::LoopRequest;
 use super::standby::{Standby, StandbyEvent, next_standby};

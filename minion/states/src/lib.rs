@@ -22,6 +22,9 @@ mod run;
 mod secrets;
 mod settings;
 
-pub use run::{Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run, testing, with_partial_results};
+pub use run::{
+    Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run, testing,
+    with_partial_results,
+};
 pub use secrets::KnownSecrets;
 pub use settings::{EnvironmentRoots, SaltSettings, StateSettings};

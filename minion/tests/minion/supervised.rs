@@ -123,7 +123,8 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
 
         let outcome = cluster.outcome(job.jid).await;
         let results = outcome.value.as_object().expect("the results of states").values();
-        let results = Vec::from_iter(results.map(|entry| json!([entry["__id__"], entry["result"]])));
+        let results =
+            Vec::from_iter(results.map(|entry| json!([entry["__id__"], entry["result"]])));
         assert_eq!(
             json!(results),
             json!([["changed", true], ["failed", false], ["incomplete", false]])

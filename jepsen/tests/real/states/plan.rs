@@ -318,8 +318,14 @@ impl PlanScenario {
     /// Checks that a plan shows and allows the repair of a file that an earlier state removes.
     fn a_removed_file_is_restored_by_its_state(&self) -> anyhow::Result<()> {
         self.run("saltern run minion-1 state.apply cleaned")?;
-        let plan = self.plan("minion-1 cleaned", 0, &["removed_by: /conf.d"])?;
-        self.run(&format!("saltern apply {plan} && grep site minion-1/conf.d/site")).map(drop)
+
+        // The second time, the later state also has a change of its own.
+        for edit in ["true", "echo edited > minion-1/conf.d/site"] {
+            self.run(edit)?;
+            let plan = self.plan("minion-1 cleaned", 0, &["removed_by: /conf.d"])?;
+            self.run(&format!("saltern apply {plan} && grep site minion-1/conf.d/site"))?;
+        }
+        Ok(())
     }
 
     /// Checks that a limited token may apply a plan (a stored dry run) only on its own targets, and

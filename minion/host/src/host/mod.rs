@@ -20,7 +20,7 @@ mod write;
 pub use fetch::Fetched;
 pub use fetch::{Source, without_password};
 pub use read::cannot;
-pub use tree::{NoTree, Template, Tree, TreeEntry};
+pub use tree::{BinarySource, NoTree, Template, Tree, TreeEntry};
 pub use write::{CACHE_DIR, Permissions};
 
 use crate::process::{self, Program, ProgramOutput};

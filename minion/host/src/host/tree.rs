@@ -28,6 +28,14 @@ pub trait Tree {
     /// Fails if the tree cannot be read.
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError>;
 
+    /// Returns the bytes at `source`, or `None` if the value there is missing or is not binary
+    /// data. The arguments of a state are JSON, which cannot hold such data.
+    ///
+    /// Fails if the pillar cannot be loaded.
+    fn binary(&self, _source: BinarySource<'_>) -> Result<Option<Vec<u8>>, FunctionError> {
+        Ok(None)
+    }
+
     /// Renders a Jinja template to the text that `file.managed` would write.
     ///
     /// Fails if the template has an error.
@@ -51,6 +59,20 @@ pub trait Tree {
     fn call_unsupported(&self, _call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         Err(FunctionError::Failed(format!("{} is not built in", unsupported.feature)))
     }
+}
+
+/// A place from which a state can read data that is not UTF-8.
+#[derive(Debug, Clone, Copy)]
+pub enum BinarySource<'a> {
+    /// The argument `contents` of the running state.
+    Contents,
+    /// A value of the pillar.
+    Pillar {
+        /// The key, with `delimiter` between its levels.
+        key: &'a str,
+        /// The separator of the levels in `key`.
+        delimiter: &'a str,
+    },
 }
 
 /// A file or directory in a listing of the state tree.

@@ -3,7 +3,7 @@
 
 use super::diff::SHOWN_BYTES_MAX;
 use super::{TextFile, accumulated, ownership, text};
-use crate::host::{cannot, without_password};
+use crate::host::{BinarySource, cannot, without_password};
 use crate::source::{self, ContentSource};
 use crate::{Args, ArgumentError, Fetched, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
@@ -51,12 +51,27 @@ impl Content {
     /// Fails if a pillar key or grain is missing, if the content is empty and that is not allowed,
     /// or if it cannot be rendered or encoded.
     pub(crate) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, FunctionError> {
+        if let Some(bytes) = inline_binary(host, args)? {
+            if args.non_empty("template").is_some() {
+                return Err(FunctionError::Failed(
+                    "The contents are binary data, which cannot be rendered; remove `template`"
+                        .into(),
+                ));
+            }
+            return Ok(Some(Self::Bytes(bytes)));
+        }
+
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
             return Err(FunctionError::Failed(format!(
                 "The value {value} would result in empty contents: specify some text, or use an \
                  empty string with allow_empty set to True"
             )));
+        }
+
+        // As in Salt, a string with a zero byte is binary data, and is written as it is.
+        if let Some(text) = value.as_str().filter(|text| text.contains('\0')) {
+            return Ok(Some(Self::Bytes(text.into())));
         }
 
         let parts = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
@@ -167,10 +182,25 @@ impl Content {
     }
 }
 
+/// Returns the bytes of `contents`, or of the only key in `contents_pillar`, if they are not UTF-8.
+fn inline_binary(host: &Host, args: &Args) -> Result<Option<Vec<u8>>, FunctionError> {
+    let delimiter = &contents_delimiter(args)?;
+    match &args.texts("contents_pillar")?[..] {
+        [key] => host.tree().binary(BinarySource::Pillar { key, delimiter }),
+        [] if args.get("contents").is_some() => host.tree().binary(BinarySource::Contents),
+        _ => Ok(None),
+    }
+}
+
+/// Returns the separator of the levels in the keys of `contents_pillar` and `contents_grains`.
+fn contents_delimiter(args: &Args) -> Result<String, ArgumentError> {
+    Ok(args.non_empty_text("contents_delimiter")?.unwrap_or_else(|| ":".into()))
+}
+
 /// Returns the value that `contents_pillar` or `contents_grains` refers to, or else the `contents`
 /// argument. The values of several keys are joined with newlines.
 fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError> {
-    let delimiter = args.non_empty_text("contents_delimiter")?.unwrap_or_else(|| ":".into());
+    let delimiter = contents_delimiter(args)?;
     let mut values = Vec::new();
     for key in args.texts("contents_pillar")? {
         values.push(require_value("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);

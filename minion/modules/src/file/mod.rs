@@ -12,6 +12,7 @@ mod attributes;
 mod block;
 pub(crate) mod clean;
 pub(crate) mod content;
+mod decode;
 mod diff;
 mod directory;
 mod find;
@@ -79,6 +80,13 @@ pub(super) const STATES: &[StateFunction] = &[
              mode=None, dir_mode=None, subdir=False, **kwargs"
         ),
         paths::copy,
+    ),
+    StateFunction::new(
+        "file.decode",
+        parameters!(
+            "name, encoded_data=None, contents_pillar=None, encoding_type='base64', checksum='md5'"
+        ),
+        decode::check,
     ),
     StateFunction::new(
         "file.directory",

@@ -13,6 +13,7 @@ use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{
     self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
@@ -100,6 +101,8 @@ pub(super) struct RunContext {
     /// back to a template or serializer. They are retained because JSON turns numeric map keys into
     /// strings.
     originals: RefCell<Vec<data::Value>>,
+    /// The `contents` argument of the current state, which may be binary data.
+    contents: RefCell<Option<data::Value>>,
 }
 
 /// The interface through which templates call functions on this machine.
@@ -181,6 +184,7 @@ impl Engine {
             secrets,
             renderer: RefCell::default(),
             originals: RefCell::default(),
+            contents: RefCell::default(),
             settings,
         });
 
@@ -216,8 +220,9 @@ impl RunContext {
     }
 
     /// Prepares for the function of `state` to run, by remembering the original values of its
-    /// `context`, `defaults` and `dataset` arguments.
+    /// `contents`, `context`, `defaults` and `dataset` arguments.
     pub(super) fn begin_state(&self, state: &State) {
+        self.contents.replace(state.chunk.get("contents").cloned());
         let variables = ["context", "defaults"]
             .into_iter()
             .filter_map(|name| state.chunk.get(name))
@@ -360,8 +365,8 @@ impl RunContext {
 
         if is_binary(&value) {
             return Err(FunctionError::Failed(format!(
-                "{} returned binary data, which cannot be passed to a function; use a source file \
-                 instead",
+                "{} returned binary data, which only file.managed can use, as its contents_pillar; \
+                 in a template, encode it with the filter base64_encode",
                 call.function
             )));
         }
@@ -393,6 +398,21 @@ impl modules::Tree for RunContext {
             Some(remote) => remote.entries(saltenv, dir).map_err(failed),
             None => self.roots.entries(saltenv, dir).map_err(failed),
         }
+    }
+
+    fn binary(&self, source: BinarySource<'_>) -> Result<Option<Vec<u8>>, FunctionError> {
+        let value = match source {
+            BinarySource::Contents => self.contents.borrow().clone(),
+            BinarySource::Pillar { key, delimiter } => {
+                let call = Invocation {
+                    function: "pillar.get".into(),
+                    arguments: vec![key.into()],
+                    keywords: Map::from_iter([("delimiter".into(), delimiter.into())]),
+                };
+                self.renderer()?.call(&self.environment(), &call).transpose().map_err(failed)?
+            }
+        };
+        Ok(value.filter(is_binary).and_then(|value| value.as_bytes().map(Vec::from)))
     }
 
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {

@@ -288,9 +288,12 @@ fn is_read_only(function: &str) -> bool {
     catalog::has(function, Flag::ReadOnly)
 }
 
-/// Describes each feature that the state's arguments request and that no built-in state function supports. These are binary data and `provider`. The limits of single functions are declared in their modules.
+/// Describes each feature that the state's arguments request and that no built-in state function
+/// supports. These are `provider`, and binary data anywhere but in the `contents` of `file.managed`.
+/// The limits of single functions are declared in their modules.
 fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<String> {
-    let binary = state.chunk.iter().filter(|(_, value)| is_binary(value));
+    let takes_binary = |key: &str| function.name == "file.managed" && key == "contents";
+    let binary = state.chunk.iter().filter(|(key, value)| is_binary(value) && !takes_binary(key));
     let mut features: Vec<String> =
         binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
 

@@ -215,7 +215,7 @@ b: {test.nop: [{unless: [{fun: lvm.version}]}]}
 c: {module.run: [{name: state.apply}]}
 d: {test.configurable_test_state: [{colour: red}]}
 e: {test.nop: [{fire_event: true}]}
-f: {file.managed: [{contents: !!binary /w==}]}
+f: {file.append: [{text: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
@@ -227,7 +227,7 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "a.sls:4: the execution function 'state.apply'",
         "Usage: test.configurable_test_state(name",
         "a.sls:6: state 'e': the global argument 'fire_event'",
-        "binary data as 'contents' is not built in",
+        "binary data as 'text' is not built in",
         "a.sls:8: the template engine 'mako'",
         "lvm.fullversion",
         "_grains/rack.py:1: a custom grains module is not built in",
@@ -236,6 +236,46 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
     // The call must exit with 1 and report all of the problems.
     sandbox.assert_fails("state.apply a", 1, &parts);
     assert!(!sandbox.path("ran").exists());
+}
+
+#[test]
+fn binary_data_reaches_a_file_from_the_pillar_and_from_the_state() {
+    let sls = "
+TMP/from-pillar: {file.managed: [contents_pillar: 'kerberos:keytab']}
+TMP/inline: {file.managed: [contents: !!binary AP/+gA==]}
+TMP/decoded: {file.decode: [contents_pillar: encoded]}
+TMP/zero: {file.managed: [contents: !!binary AA0K]}
+";
+    let mistakes = "
+TMP/a: {file.managed: [contents: !!binary /w==, template: jinja]}
+TMP/b: {file.decode: [encoded_data: '!']}
+TMP/c: {file.decode: [contents_pillar: kerberos]}
+TMP/d: {file.decode: [encoded_data: /w==, checksum: crc]}
+TMP/e: file.decode
+";
+    let sandbox = StateSandbox::new(&[
+        ("salt/a.sls", sls),
+        ("salt/mistakes.sls", mistakes),
+        ("pillar/top.sls", "base: {'*': [a]}"),
+        ("pillar/a.sls", "kerberos: {keytab: !!binary AP/+gA==}\nencoded: \"AP/+\\ngA==\""),
+    ]);
+
+    assert!(sandbox.start("state.apply a").wait_with_output().expect("ended").status.success());
+
+    let read = |name: &str| fs::read(sandbox.path(name)).expect("written");
+    for name in ["from-pillar", "inline", "decoded"] {
+        assert_eq!(read(name), [0x00, 0xff, 0xfe, 0x80], "{name}");
+    }
+    assert_eq!(read("zero"), b"\0\r\n");
+
+    let messages = [
+        "The contents are binary data, which cannot be rendered",
+        "The data is not valid base64",
+        "is missing or is not a string; set it to the file's content in base64",
+        "for the decoded file; use sha256",
+        "specify the content with either encoded_data or contents_pillar",
+    ];
+    sandbox.assert_fails("state.apply mistakes", 2, &messages);
 }
 
 /// Checks the messages and exit codes of failing calls. The codes are 1 for a general error, 2 for

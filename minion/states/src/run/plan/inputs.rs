@@ -4,6 +4,7 @@
 //! Plans compare inputs to detect whether a state still describes the same desired result.
 
 use super::digest::{Digest, DigestKey};
+use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
 use saltern_modules::{FunctionError, FunctionResult, Invocation, Template, Tree, TreeEntry};
 use saltern_sls::compile::{State, is_requisite};
@@ -128,6 +129,14 @@ impl Tree for RecordingTree {
         self.tree
             .list(saltenv, dir)
             .inspect(|all| self.record_read(format!("list {dir}"), || format!("{all:?}")))
+    }
+
+    fn binary(&self, source: BinarySource<'_>) -> Result<Option<Vec<u8>>, FunctionError> {
+        let bytes = self.tree.binary(source)?;
+        if let Some(bytes) = &bytes {
+            self.record_read(format!("binary {source:?}"), || blake3::hash(bytes).to_string());
+        }
+        Ok(bytes)
     }
 
     /// Renders a template. Only the rendered text is recorded as an input, not the template or the

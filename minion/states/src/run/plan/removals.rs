@@ -10,8 +10,17 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// The functions of the `file` module that create their `name` if it is missing.
-const CREATING_FUNCTIONS: [&str; 9] =
-    ["copy", "decode", "directory", "hardlink", "managed", "recurse", "serialize", "symlink", "touch"];
+const CREATING_FUNCTIONS: [&str; 9] = [
+    "copy",
+    "decode",
+    "directory",
+    "hardlink",
+    "managed",
+    "recurse",
+    "serialize",
+    "symlink",
+    "touch",
+];
 
 /// The paths that the states of a dry run would have removed so far.
 #[derive(Default)]
@@ -23,13 +32,14 @@ pub(super) struct Removals {
 impl Removals {
     /// Takes note of the dry-run result `report` of `state`, and returns the result that the plan
     /// should show. That is a pending change if the state has to restore a removed path.
-    pub(super) fn predict(&mut self, state: &State, report: StateResult) -> StateResult {
+    pub(super) fn predict(&mut self, state: &State, mut report: StateResult) -> StateResult {
         if state.module != "file" {
             return report;
         }
 
+        let remover = self.remover_of(state).map(str::to_owned);
         let is_in_sync = report.result == Some(true) && !report.has_changes();
-        if is_in_sync && let Some(remover) = self.remover_of(state) {
+        if is_in_sync && let Some(remover) = &remover {
             let comment = format!(
                 "The earlier state '{remover}' removes what this state manages, so this state will \
                  create it again"
@@ -40,6 +50,17 @@ impl Removals {
 
         let removed = removed_paths(&report.changes);
         self.paths.extend(removed.map(|path| (path.into(), state.id.clone())));
+
+        // A state that would edit the file will find it missing, which must not count as a change of
+        // the host.
+        if let Some(remover) = remover
+            && report.result.is_none()
+            && let Some(changes) = report.changes.as_object_mut()
+            && !changes.contains_key("newfile")
+        {
+            changes.insert("newfile".into(), json!(state.name));
+            changes.insert("removed_by".into(), remover.into());
+        }
         report
     }
 
@@ -51,8 +72,9 @@ impl Removals {
 
         let name = Path::new(&state.name);
         let is_recursive = state.function == "recurse";
-        let affects = |path: &Path| name.starts_with(path) || (is_recursive && path.starts_with(name));
-        self.paths.iter().find(|(path, _)| affects(path)).map(|(_, id)| id.as_str())
+        let affects =
+            |path: &Path| name.starts_with(path) || (is_recursive && path.starts_with(name));
+        self.paths.iter().find(|(path, id)| *id != state.id && affects(path)).map(|(_, id)| id.as_str())
     }
 }
 
