@@ -14,11 +14,12 @@ use crate::outbox;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saltern_states::StateSettings;
+use saltern_states::{RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Disk;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::pillar::PillarVersion;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub struct JobSpec {
     /// The git revisions of the files that the job is pinned to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
+    /// The version of the pillar that the job names, if the cluster has a pillar.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pillar_version: Option<PillarVersion>,
     /// The user who submitted the job.
     pub user: String,
     /// The job's target expression, as the operator wrote it.
@@ -75,6 +79,7 @@ impl JobSpec {
             arguments: job.arguments.clone(),
             keywords: job.keywords.clone(),
             revisions: job.revisions.clone(),
+            pillar_version: job.pillar_version,
             user: job.user.clone(),
             target: job.target.clone(),
             output_bytes_max: output_bytes_max as u64,
@@ -102,6 +107,12 @@ pub trait Executor: Send + Sync + 'static {
     /// mine functions.
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
         modules::run(context, call).boxed()
+    }
+
+    /// Returns the location from which the agent reads the controls in the minion's pillar, such as
+    /// a blackout. With `None`, as for simulated minions, the agent itself obeys no controls.
+    fn location(&self) -> Option<RunLocation> {
+        None
     }
 
     /// Repairs the parts of the data directory that jobs need. Returns the problem that remains, or

@@ -95,6 +95,11 @@ impl Executor for SupervisedExecutor {
         })
     }
 
+    fn location(&self) -> Option<RunLocation> {
+        let masters = Arc::new(SocketMasters::new(self.dir.root()));
+        Some(RunLocation { masters: Some(masters), ..RunLocation::local(self.dir.root().into()) })
+    }
+
     fn check_dir(&self) -> Option<DataDirProblem> {
         Reserve::of(self.dir.root()).repair(&self.dir)
     }
@@ -282,6 +287,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     let location = RunLocation {
         masters: Some(masters),
         revisions: spec.revisions.clone(),
+        pillar_version: spec.pillar_version,
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");

@@ -52,6 +52,8 @@ pub(crate) fn digest_of(paths: &[String]) -> blake3::Hash {
 pub(crate) struct EncodedPillar {
     pub encoded: Zeroizing<Vec<u8>>,
     pub digest: blake3::Hash,
+    /// The pillar's [`saltern_wire::pillar::PillarControls`] as JSON.
+    pub controls: Vec<u8>,
 }
 
 /// The cached result of one pillar rendering.
@@ -92,7 +94,7 @@ impl CacheEntry {
     /// Estimates the memory that this entry uses, in bytes.
     fn bytes(&self) -> usize {
         let result_bytes = match &self.result {
-            Ok(pillar) => pillar.encoded.len(),
+            Ok(pillar) => pillar.encoded.len() + pillar.controls.len(),
             Err(error) => error.cause().len(),
         };
         let paths = self.reads.files.keys();
@@ -152,7 +154,11 @@ mod tests {
     /// Returns an entry of 10 bytes with the creation time `created_at`.
     fn entry(created_at: Duration) -> CacheEntry {
         let encoded = vec![0; 10];
-        let rendered = EncodedPillar { digest: blake3::hash(&encoded), encoded: encoded.into() };
+        let rendered = EncodedPillar {
+            digest: blake3::hash(&encoded),
+            encoded: encoded.into(),
+            controls: Vec::new(),
+        };
         CacheEntry {
             result: Ok(Arc::new(rendered)),
             inputs: blake3::hash(b""),

@@ -19,6 +19,7 @@ use saltern_fileserver::Files;
 use saltern_wire::MinionId;
 use saltern_wire::files::TreeKind;
 use saltern_wire::io::Io;
+use saltern_wire::pillar::PillarVersion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -95,6 +96,14 @@ impl Pillars {
     /// same way.
     pub fn settings_digest(&self) -> String {
         self.master.config.digest()
+    }
+
+    /// Returns a digest of the current pillar revisions, without rendering anything. Returns `None`
+    /// if there are neither pillar files nor external sources, so that every pillar is empty.
+    pub fn version(&self) -> Option<PillarVersion> {
+        let revisions = self.master.tables().revisions().pillar;
+        let has_pillar = !revisions.is_empty() || !self.master.config.external.is_empty();
+        has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&revisions).unwrap_or_default()))
     }
 
     /// Checks the syntax of a state or pillar SLS file, blocking until a worker has parsed it.

@@ -201,8 +201,13 @@ impl Rendering {
         // Render, note which files were read (for validating the cache entry), and encode the data.
         let result = self.render(None).and_then(|merged| {
             self.record_files_read(merged.files)?;
+            let controls = self.encode_controls(&merged.data);
             let encoded = self.encode(merged.data)?;
-            Ok(Arc::new(EncodedPillar { digest: blake3::hash(&encoded), encoded: encoded.into() }))
+            Ok(Arc::new(EncodedPillar {
+                digest: blake3::hash(&encoded),
+                encoded: encoded.into(),
+                controls,
+            }))
         });
 
         // Cache every success. Cache a permanent error only for a minion's request, whose retry
@@ -319,6 +324,15 @@ impl Rendering {
             }
         }
         Ok(())
+    }
+
+    /// Returns the controls of the `packed` pillar as JSON.
+    fn encode_controls(&self, packed: &Json) -> Vec<u8> {
+        // The minion does not get its secrets with the controls, so it could not mask them in the
+        // result of a mine function.
+        let mut controls = pillar::controls(&unpack(packed));
+        self.host.secrets.mask_json(&mut controls.mine_functions);
+        serde_json::to_vec(&controls).unwrap_or_default()
     }
 
     /// Encodes the pillar `data` for the minion, together with its labels, secrets and

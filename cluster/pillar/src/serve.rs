@@ -79,24 +79,28 @@ impl Pillars {
         ordinal: Ordinal,
         request: PillarRequest,
     ) -> Result<PillarPart, RenderError> {
-        let PillarRequest { job, environment, asked: request_id, offset } = request;
+        let PillarRequest { job, environment, asked: request_id, offset, controls_only } = request;
         let job = match job {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
         let render_request = self.build_request(minion, job.as_ref(), environment).await?;
+        if controls_only && self.version().is_none() {
+            return Ok(controls_part(b"{}", offset));
+        }
+
         let rendering = self.render_for_job(job.as_ref(), render_request, request_id);
         let Ok(rendered) = tokio::time::timeout(PENDING_AFTER, rendering).await else {
             return Ok(PillarPart::PENDING);
         };
 
-        let entry = rendered?;
-        let rest = usize::try_from(offset)
-            .ok()
-            .and_then(|offset| entry.encoded.get(offset..))
-            .unwrap_or_default();
-        let bytes = rest[..rest.len().min(PILLAR_PART_BYTES_MAX)].to_vec();
-        Ok(PillarPart { digest: entry.digest.into(), len: entry.encoded.len() as u64, bytes })
+        match rendered {
+            Ok(entry) if controls_only => Ok(controls_part(&entry.controls, offset)),
+            Ok(entry) => Ok(part_of(&entry.encoded, entry.digest, offset)),
+            // The minion must be able to tell a broken pillar from unreachable masters.
+            Err(RenderError::Broken { .. }) if controls_only => Ok(controls_part(b"null", offset)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Builds the request to render the pillar of `minion`. This decides which Git revisions of the
@@ -264,4 +268,17 @@ impl Pillars {
         let confirmed = self.master.files.consensus().confirm(CATCH_UP_TIMEOUT).await;
         confirmed.map(drop).map_err(|error| RenderError::Later(error.to_string()))
     }
+}
+
+/// Returns the part of `encoded` that starts at `offset`. `digest` is the hash of all of `encoded`.
+fn part_of(encoded: &[u8], digest: blake3::Hash, offset: u64) -> PillarPart {
+    let rest =
+        usize::try_from(offset).ok().and_then(|offset| encoded.get(offset..)).unwrap_or_default();
+    let bytes = rest[..rest.len().min(PILLAR_PART_BYTES_MAX)].to_vec();
+    PillarPart { digest: digest.into(), len: encoded.len() as u64, bytes }
+}
+
+/// Returns the part of the encoded `controls` that starts at `offset`.
+fn controls_part(controls: &[u8], offset: u64) -> PillarPart {
+    part_of(controls, blake3::hash(controls), offset)
 }

@@ -87,6 +87,7 @@ fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> Functio
         root: root.path().into(),
         masters: Some(Arc::new(masters)),
         revisions: work.revisions.clone(),
+        pillar_version: None,
     };
 
     let (_, settings) = work.host.take().unwrap_or_default();

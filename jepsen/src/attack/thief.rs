@@ -159,6 +159,7 @@ impl ThiefState {
             opened,
             ttl_ms: 600_000,
             batched: false,
+            pillar_version: None,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

@@ -20,6 +20,7 @@
 //! `jepsen/salt/cases/known.txt` lists the recorded cases in which this crate differs from Salt.
 
 pub mod compile;
+mod controls;
 pub mod data;
 mod error;
 mod exposure;

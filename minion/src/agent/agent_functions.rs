@@ -84,7 +84,7 @@ async fn dispatch(
         "mine.delete" => mine_delete(loop_handle, args).await,
         "mine.flush" => mine_flush(loop_handle).await,
         "mine.get" => mine_get(loop_handle, args).await,
-        "mine.valid" => Ok(mine_valid(loop_handle).into()),
+        "mine.valid" => mine_valid(loop_handle, context).await,
         "saltutil.running" => running(loop_handle).await,
         "status.refusals" => {
             Ok(Value::Object(loop_handle.request(LoopRequest::Refusals).await?).into())
@@ -153,15 +153,16 @@ async fn evaluate(
     }
 }
 
-/// Runs all configured mine functions. Returns the names and values of those that succeeded, and an
+/// Runs the mine `functions`. Returns the names and values of those that succeeded, and an
 /// error message for each one that failed.
 async fn evaluate_all(
     loop_handle: &LoopHandle,
     context: &Context,
+    functions: &[MineFunction],
 ) -> (Vec<(String, Option<Value>)>, Vec<String>) {
     let mut values = Vec::new();
     let mut failures = Vec::new();
-    for entry in loop_handle.mine_functions.iter() {
+    for entry in functions {
         match evaluate(loop_handle, context, entry).await {
             Ok(value) => values.push((entry.name.clone(), Some(value))),
             Err(FunctionError::Failed(cause) | FunctionError::Arguments(ArgumentError(cause))) => {
@@ -178,7 +179,18 @@ async fn evaluate_all(
 /// Runs the periodic mine update: evaluates all configured mine functions and reports the values
 /// that have changed.
 pub(super) async fn periodic_mine_update(loop_handle: LoopHandle, context: Context) {
-    let (values, _) = evaluate_all(&loop_handle, &context).await;
+    let (functions, missing) = loop_handle.current_mine_functions(&context).await;
+    if let Some(cause) = missing {
+        tracing::warn!(
+            cause,
+            "cannot read all mine functions, so the mine keeps some previous values"
+        );
+    }
+    if functions.is_empty() || loop_handle.is_mine_in_blackout(&context).await {
+        return;
+    }
+
+    let (values, _) = evaluate_all(&loop_handle, &context, &functions).await;
     // Sending fails only if the agent is stopping, and then the report is not needed.
     let _ = loop_handle.send(LoopRequest::ReportChanged(values)).await;
 }
@@ -220,17 +232,18 @@ async fn mine_send(
 ///
 /// Fails if any function fails. The other values are still reported.
 async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
-    let (mut values, failures) = evaluate_all(loop_handle, context).await;
-    if args.flag("clear", false)? {
+    let (functions, missing) = loop_handle.current_mine_functions(context).await;
+    let (mut values, mut failures) = evaluate_all(loop_handle, context, &functions).await;
+    if args.flag("clear", false)? && missing.is_none() {
         let names = loop_handle.request(LoopRequest::MineNames).await?;
-        let unconfigured = names
-            .into_iter()
-            .filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
+        let unconfigured =
+            names.into_iter().filter(|name| !functions.iter().any(|entry| entry.name == *name));
         let unconfigured: Vec<(String, Option<Value>)> =
             unconfigured.map(|name| (name, None)).collect();
         values.extend(unconfigured);
     }
 
+    failures.extend(missing);
     let reported = report_mine_values(loop_handle, values).await?;
     if failures.is_empty() {
         return Ok(reported);
@@ -287,7 +300,12 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
 
 /// Implements `mine.valid`: lists the configured mine functions that are available, with their
 /// arguments.
-fn mine_valid(loop_handle: &LoopHandle) -> Value {
+async fn mine_valid(loop_handle: &LoopHandle, context: &Context) -> FunctionResult {
+    let (functions, missing) = loop_handle.current_mine_functions(context).await;
+    if let Some(cause) = missing {
+        return Err(FunctionError::Failed(cause));
+    }
+
     let entry = |entry: &MineFunction| {
         let mut described = Map::new();
         described.insert(
@@ -298,7 +316,7 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
     };
 
     let is_available = |entry: &&MineFunction| is_available_for_mine(&entry.function);
-    Value::Object(loop_handle.mine_functions.iter().filter(is_available).map(entry).collect())
+    Ok(Value::Object(functions.iter().filter(is_available).map(entry).collect()).into())
 }
 
 /// Describes a running job in the format of Salt's `saltutil.running`.
@@ -395,6 +413,7 @@ mod tests {
             requests: sender,
             executor: Arc::new(executor),
             mine_functions: Arc::default(),
+            states: Arc::default(),
         };
 
         let context = Context {

@@ -513,6 +513,7 @@ impl AgentCore {
             (CallPurpose::Facts(digest), CallResponse::Done) => {
                 if let Some(KeyStatus::Accepted { ordinal }) = self.key_status {
                     self.facts.handle_committed(ordinal, digest);
+                    self.mine_awaits_grains = false;
                     self.request_startup_states();
                 } else {
                     self.facts.handle_failed();
@@ -556,7 +557,10 @@ impl AgentCore {
                 let settled = self.delivery.handle_invalid(&flight, reason);
                 self.settle(settled);
             }
-            CallPurpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
+            CallPurpose::Facts(digest) => {
+                self.facts.handle_invalid(digest, reason);
+                self.mine_awaits_grains = false;
+            }
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }

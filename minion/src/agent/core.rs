@@ -119,6 +119,9 @@ pub(super) struct AgentCore {
     pub(super) mine: MineValues,
     /// The time of the next periodic mine update, if any.
     mine_due: Option<Duration>,
+    /// Whether the first mine update still waits for the report of the grains, without which the
+    /// masters cannot render the pillar.
+    pub(super) mine_awaits_grains: bool,
     pub(super) facts: GrainStore,
     pub(super) running: BTreeMap<JobId, RunningJob>,
     /// The time at which the jobs that need polling are next checked.
@@ -223,6 +226,7 @@ impl AgentCore {
         let (ended, ended_receiver) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
         let now = io.clock.monotonic();
+        let has_pillar = executor.location().is_some();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
             mine: MineValues::open(dir.clone(), incarnation_record.incarnation)?,
@@ -236,8 +240,10 @@ impl AgentCore {
                 requests: request_sender,
                 executor: executor.clone(),
                 mine_functions,
+                states: Arc::new(config.states.clone()),
             },
-            mine_due: (!config.mine_functions.is_empty()).then_some(now),
+            mine_due: (!config.mine_functions.is_empty() || has_pillar).then_some(now),
+            mine_awaits_grains: has_pillar,
             incarnation: incarnation_record.incarnation,
             // The random number identifies this agent process, so that masters can notice two
             // agents with the same key.
@@ -512,6 +518,7 @@ impl AgentCore {
         let function = call.function.clone();
         let future =
             agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
+        let future = self.unless_in_blackout(job, future.boxed());
         let running = RunningJob {
             spec: Some(job_spec),
             token: Some(token.clone()),
@@ -551,6 +558,7 @@ impl AgentCore {
         } else {
             self.executor.call(self.context(), call)
         };
+        let outcome = self.unless_in_blackout(job, outcome);
         self.futures.push(outcome.map(move |outcome| FinishedWork::Pure(jid, outcome)).boxed());
     }
 
@@ -625,12 +633,17 @@ impl AgentCore {
         }
 
         // Start the periodic mine update.
-        if self.is_accepted() && self.mine_due.is_some_and(|due| now >= due) {
+        if self.next_mine_update().is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
             let update =
                 agent_functions::periodic_mine_update(self.loop_handle.clone(), self.context());
             self.futures.push(update.map(|()| FinishedWork::Nothing).boxed());
         }
+    }
+
+    /// Returns the time of the next periodic mine update, or `None` if none can start now.
+    fn next_mine_update(&self) -> Option<Duration> {
+        self.mine_due.filter(|_| self.is_accepted() && !self.mine_awaits_grains)
     }
 
     /// Returns the running jobs whose function is in the `state` module.
@@ -649,7 +662,7 @@ impl AgentCore {
             .values()
             .any(|running| running.needs_polling)
             .then_some(self.next_job_poll);
-        let mine = self.mine_due.filter(|_| self.is_accepted());
+        let mine = self.next_mine_update();
         job_poll
             .into_iter()
             .chain(mine)

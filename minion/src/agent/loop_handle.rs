@@ -46,6 +46,7 @@ pub(super) struct LoopHandle {
     pub(super) requests: mpsc::Sender<LoopRequest>,
     pub(super) executor: Arc<dyn Executor>,
     pub(super) mine_functions: Arc<Vec<MineFunction>>,
+    pub(super) states: Arc<saltern_states::StateSettings>,
 }
 
 impl LoopHandle {

@@ -8,6 +8,8 @@
 //! - `core` holds the agent's state (rules, journal, outbox, delivery queue), carries out decisions
 //!   and passes jobs to the executor.
 //! - `outcomes` stores the outcomes of finished jobs, and deletes them once they are committed.
+//! - `controls` applies a blackout to the agent's own functions, and reads `mine_functions` from
+//!   the pillar.
 //! - `calls` sends requests to the master and handles the responses.
 //! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
 //!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
@@ -22,6 +24,7 @@
 mod agent_functions;
 mod calls;
 mod connection;
+mod controls;
 mod core;
 mod dial_warnings;
 mod grain_store;

@@ -30,6 +30,7 @@ use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fanout::Offer;
 use saltern_wire::id::Ordinal;
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::pillar::PillarVersion;
 use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
@@ -44,6 +45,10 @@ const PURE_ANSWERED_MAX: usize = 65_536;
 /// The maximum number of pure jobs (jobs without side effects) that run at the same time. Further
 /// offers are ignored, and the master repeats them later.
 const PURE_RUNNING_MAX: usize = 256;
+
+/// The age of a job, in milliseconds, above which the minion no longer assumes that the job names
+/// the current version of the pillar. It is far more than a normal delivery takes.
+const PILLAR_VERSION_AGE_MS_MAX: u64 = 5_000;
 
 /// A step that the agent's loop must perform for a job. The steps of a list are performed in order.
 #[derive(Debug, Clone, PartialEq)]
@@ -220,7 +225,14 @@ impl Rules {
             Ok(_) if offer.remaining_ms == 0 => {
                 vec![Action::Ignore(Some(jid), IgnoreReason::Expired)]
             }
-            Ok(job) => self.decide(job.into_inner(), capacity),
+            Ok(job) => {
+                // A job that has waited for this minion can be older than a blackout.
+                let mut job = job.into_inner();
+                if job.ttl_ms.saturating_sub(offer.remaining_ms) > PILLAR_VERSION_AGE_MS_MAX {
+                    job.pillar_version = job.pillar_version.and(Some(PillarVersion::UNKNOWN));
+                }
+                self.decide(job, capacity)
+            }
         }
     }
 

@@ -50,7 +50,7 @@ pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<Stri
 }
 
 /// Returns whether a minion in shadow mode, which must not change its host, may run `call`.
-fn is_allowed_in_shadow(call: &Invocation) -> bool {
+pub(crate) fn is_allowed_in_shadow(call: &Invocation) -> bool {
     let Some(entry) = catalog::find(&call.function) else { return false };
 
     // Reject a call whose arguments contain another call. That may be any command, and `test=True`

@@ -77,6 +77,40 @@ pub struct PillarRequest {
     pub asked: u64,
     /// The byte offset of the requested part.
     pub offset: u64,
+    /// Whether to send only the [`PillarControls`], as JSON. The master sends `null` if the pillar
+    /// does not render.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub controls_only: bool,
+}
+
+/// The keys of a pillar that control the minion itself, and not just its templates (ADR 63).
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PillarControls {
+    /// The functions in `minion_blackout_whitelist`, or `None` if the minion is not in blackout.
+    pub blackout: Option<Vec<String>>,
+    /// Whether the pillar puts the minion into test mode.
+    pub test: bool,
+    /// The value of `mine_functions`, or null.
+    pub mine_functions: Value,
+    /// The keys that the pillar sets and that only Salt's minion obeys, such as `schedule`.
+    pub unsupported: Vec<String>,
+}
+
+/// A digest of the cluster's pillar revisions. It tells a minion whether the
+/// [`PillarControls`] that it has stored may be out of date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PillarVersion(u64);
+
+impl PillarVersion {
+    /// The version for a job that starts long after its submission. It matches no stored controls.
+    pub const UNKNOWN: Self = Self(0);
+
+    /// Returns the version of a pillar whose inputs are encoded in `inputs`.
+    pub fn of(inputs: &[u8]) -> Self {
+        let hash = blake3::hash(inputs);
+        Self(u64::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at])))
+    }
 }
 
 /// A part of an encoded [`Pillar`].

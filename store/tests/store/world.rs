@@ -234,6 +234,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         opened,
         ttl_ms,
         batched: false,
+        pillar_version: None,
         trace: None,
         nested: Vec::new(),
         by_admin: false,

@@ -119,6 +119,7 @@ mod tests {
             opened: LogicalTime::ZERO,
             ttl_ms: 5_000,
             batched: false,
+            pillar_version: None,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

@@ -33,6 +33,7 @@ use saltern_wire::fetch::Revisions;
 use saltern_wire::function::Invocation;
 use saltern_wire::job::Job;
 use saltern_wire::limits::{FUNCTION_NAME_BYTES_MAX, JOB_BYTES_MAX, NAME_BYTES_MAX};
+use saltern_wire::pillar::PillarVersion;
 use saltern_wire::plan::{DEPLOY, DEPLOY_TTL_MS};
 use saltern_wire::trace::TraceParent;
 use saltern_wire::value::check_depth;
@@ -309,6 +310,11 @@ impl Jobs {
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
         let revisions = planned.map(|plan| plan.revisions);
+
+        // A minion may start a batch job hours later, when the pillar has changed.
+        let pillar_version = self.pillar.as_ref().and_then(saltern_pillar::Pillars::version);
+        let pillar_version = pillar_version
+            .map(|version| if batch_policy.is_some() { PillarVersion::UNKNOWN } else { version });
         let mut job = Job {
             cluster: self.cluster,
             generation: master_list.generation,
@@ -317,6 +323,7 @@ impl Jobs {
             nested: call.nested(),
             revisions: revisions
                 .or_else(|| Revisions::are_needed_by(&call).then(|| tables.revisions())),
+            pillar_version,
             function: call.function,
             arguments: call.arguments,
             keywords: call.keywords,

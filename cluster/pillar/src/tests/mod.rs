@@ -122,7 +122,7 @@ impl Fixture {
             job: job.map(|job| job.jid),
             environment: pillarenv.map(|name| Environment::new(name).unwrap()),
             asked: self.requests.fetch_add(1, Ordering::Relaxed),
-            offset: 0,
+            ..PillarRequest::default()
         };
 
         let part = self.pillars.serve(&self.minion, self.ordinal, request).await?;

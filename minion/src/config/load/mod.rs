@@ -237,7 +237,7 @@ fn id_from_hostname(hostname: &str) -> Option<MinionId> {
 /// - `{name: {kw: …}}`
 /// - `{alias: [{mine_function: f}, args…, {kw: …}]}`
 /// - `[name, …]`
-fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
+pub(crate) fn parse_mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(names) => {

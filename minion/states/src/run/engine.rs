@@ -26,6 +26,7 @@ use saltern_sls::{BASE, Minion, Renderer, pillar};
 use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
+use saltern_wire::pillar::PillarVersion;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
@@ -53,12 +54,14 @@ pub struct RunLocation {
     pub masters: Option<Arc<dyn Masters>>,
     /// The revisions of the masters' files to which the job is pinned, if any.
     pub revisions: Option<Revisions>,
+    /// The version of the pillar that the job names. `None` if there is no job or no pillar.
+    pub pillar_version: Option<PillarVersion>,
 }
 
 impl RunLocation {
     /// Returns a location for a masterless run on this machine.
     pub fn local(data_dir: PathBuf) -> Self {
-        Self { data_dir, root: "/".into(), masters: None, revisions: None }
+        Self { data_dir, root: "/".into(), masters: None, revisions: None, pillar_version: None }
     }
 }
 
@@ -76,6 +79,7 @@ pub struct Engine {
 /// The state tree, pillar, options and template renderer of one call.
 pub(super) struct RunContext {
     pub settings: StateSettings,
+    pub location: RunLocation,
     /// The local state tree, which is used if there are no masters' files.
     roots: Arc<LocalRoots>,
     /// The connection to stock Salt, which runs the functions that are not built in.
@@ -127,7 +131,7 @@ impl Engine {
 
     /// Creates an engine that runs at `location`, and makes it the current engine of this thread.
     pub fn at(context: Context, settings: StateSettings, location: RunLocation) -> Self {
-        let RunLocation { data_dir, root, masters, revisions } = location;
+        let RunLocation { data_dir, root, masters, revisions, .. } = location.clone();
         let root =
             settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
 
@@ -165,6 +169,7 @@ impl Engine {
         let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
         let secrets = Arc::new(KnownSecrets::load(&data_dir));
         let run_context = Rc::new(RunContext {
+            location,
             remote,
             mine_cache: RefCell::default(),
             bridged: BridgeState::new(data_dir.clone()),
@@ -448,8 +453,8 @@ impl modules::Tree for RunContext {
         if call.function == "mine.get" && self.templates.masterless {
             return Some(Ok(json!({}).into()));
         }
-        if call.function == "saltutil.refresh_pillar" {
-            return Some(self.renderer().map(|_| Value::from(true).into()));
+        if call.function == super::controls::REFRESH_PILLAR {
+            return Some(self.refresh_pillar());
         }
 
         if call.function == "cp.push" {

@@ -165,13 +165,12 @@ impl Engine {
             None
         };
 
-        // Load the pillar, which may put the minion into test mode.
+        // Load the pillar, which may put the minion into blackout or test mode.
         let pillar_error = |failure: FunctionError| {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
         };
-        if let Some(reason) = self.inherit_test_mode(verb, args).map_err(pillar_error)? {
-            return Err(refuse(reason));
-        }
+        let controls = self.run_context.controls_of_run(verb, queue).map_err(pillar_error)?;
+        self.inherit_test_mode(verb, args, &controls.map_err(refuse)?).map_err(refuse)?;
 
         let renderer = self.renderer().map_err(pillar_error)?;
         if verb == "show_top" {

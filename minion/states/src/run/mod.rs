@@ -19,6 +19,7 @@ mod apply;
 mod assess;
 mod bridge;
 mod condition;
+mod controls;
 mod engine;
 mod functions;
 mod limits;
@@ -36,6 +37,7 @@ pub mod testing;
 mod validate;
 
 pub use assess::assess;
+pub use controls::{blackout_refusal, current_controls};
 pub use engine::{Engine, RunLocation};
 pub use lock::progress;
 pub use partial::with_partial_results;
@@ -58,14 +60,18 @@ pub const STACK_BYTES: usize = 64 << 20;
 /// A function that may need the state tree or pillar runs on a separate thread with the state
 /// engine. Dropping the future stops the call. Errors are reported in the outcome. This includes a
 /// call that is rejected because the minion is in shadow mode, in which it must not change the
-/// host.
+/// host, and a job that a blackout forbids.
 pub async fn run(
     context: Context,
     settings: StateSettings,
     location: RunLocation,
     call: Invocation,
 ) -> Outcome {
-    if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
+    let mut refusal = policy::shadow_refusal(&settings.salt, &call);
+    if refusal.is_none() && context.job.is_some() {
+        refusal = blackout_refusal(&context, &settings, &location, &call).await;
+    }
+    if let Some(reason) = refusal {
         let duration_ms = 0;
         return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);
     }

@@ -7,11 +7,11 @@
 use super::engine::{RunContext, failed};
 use crate::masters::Masters;
 use saltern_modules::{ArgumentError, FunctionError, FunctionResult};
-use saltern_sls::data::{Value, from_json, unpack};
+use saltern_sls::data::{from_json, unpack};
 use saltern_sls::{Minion, pillar};
 use saltern_wire::files::Environment;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
-use saltern_wire::pillar::{Pillar, PillarPart, PillarRequest, set_labels};
+use saltern_wire::pillar::{Pillar, PillarControls, PillarPart, PillarRequest, set_labels};
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{Map, decode};
 use std::rc::Rc;
@@ -42,10 +42,11 @@ impl RunContext {
             job: context.job,
             environment,
             asked: context.clock.wall_unix_micros(),
-            offset: 0,
+            ..PillarRequest::default()
         };
 
-        let pillar = fetch(&*remote.masters, &request)
+        let pillar: Pillar = fetch(&*remote.masters, &request)
+            .and_then(|bytes| decode(&bytes).map_err(|error| error.to_string()))
             .map_err(|reason| failed(format!("Pillar failed to render: {reason}")))?;
         self.secrets.hide(pillar.derived.iter().cloned());
         self.secrets.set_named(pillar.secrets.clone());
@@ -53,20 +54,22 @@ impl RunContext {
         Ok(Rc::clone(self.master_pillar.borrow_mut().insert(Rc::new(pillar))))
     }
 
-    /// Fetches the pillar of `environment` at the current revision, without the `pillar` argument
-    /// of the job. Its secrets are not recorded, so its values must not reach a template or a
-    /// return.
+    /// Fetches the controls in the minion's own pillar at the current revision. Returns `None` if
+    /// that pillar does not render.
     ///
-    /// Returns `None` if the run uses local roots, or if the pillar cannot be rendered or fetched.
-    pub(super) fn fetch_current_pillar(&self, environment: Option<&str>) -> Option<Value> {
+    /// Fails if no master responds.
+    pub(super) fn fetch_controls(
+        &self,
+        masters: &dyn Masters,
+    ) -> Result<Option<PillarControls>, FunctionError> {
+        let environment = self.own_pillar_environment();
         let request = PillarRequest {
-            job: None,
-            environment: environment.map(Environment::new).transpose().ok()?,
+            environment: environment.as_str().map(Environment::new).transpose().map_err(failed)?,
             asked: self.templates.context.clock.wall_unix_micros(),
-            offset: 0,
+            controls_only: true,
+            ..PillarRequest::default()
         };
-        let pillar = fetch(&*self.remote.as_ref()?.masters, &request).ok()?;
-        Some(unpack(&pillar.data))
+        serde_json::from_slice(&fetch(masters, &request).map_err(failed)?).map_err(failed)
     }
 
     /// Saves any new secrets to the data directory.
@@ -119,11 +122,11 @@ impl RunContext {
     }
 }
 
-/// Fetches and decodes the pillar from a master, starting again if it changes during the transfer.
-fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, String> {
+/// Fetches the encoded pillar from a master, starting again if it changes during the transfer.
+fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Vec<u8>, String> {
     for _ in 0..TRANSFER_ATTEMPTS_MAX {
         if let Some(bytes) = download_parts(masters, request)? {
-            return decode(&bytes).map_err(|error| error.to_string());
+            return Ok(bytes);
         }
     }
     Err("the pillar kept changing while it was being fetched; try again".into())

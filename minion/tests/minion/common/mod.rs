@@ -270,6 +270,7 @@ impl FakeCluster {
             opened,
             ttl_ms: 3_600_000,
             batched: false,
+            pillar_version: None,
             trace: None,
             nested: Vec::new(),
             by_admin: false,

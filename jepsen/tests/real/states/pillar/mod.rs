@@ -3,6 +3,7 @@
 
 mod authors;
 mod broken;
+mod controls;
 mod hostile;
 mod secrets;
 mod selection;

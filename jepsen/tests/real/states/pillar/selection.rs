@@ -134,7 +134,7 @@ fn request_pillar(lab: &PillarLab, job: Option<&str>, environment: Option<&str>)
         environment: environment.map(str::parse).transpose()?,
         // Use a new request number, so that the master does not repeat an earlier reply.
         asked: lab.run("date +%s%N")?.parse()?,
-        offset: 0,
+        ..PillarRequest::default()
     };
 
     let socket = SocketMasters::new(&lab.test_cluster.cluster.fleet.minions[1].data());

@@ -74,7 +74,10 @@ impl Removals {
         let is_recursive = state.function == "recurse";
         let affects =
             |path: &Path| name.starts_with(path) || (is_recursive && path.starts_with(name));
-        self.paths.iter().find(|(path, id)| *id != state.id && affects(path)).map(|(_, id)| id.as_str())
+        self.paths
+            .iter()
+            .find(|(path, id)| *id != state.id && affects(path))
+            .map(|(_, id)| id.as_str())
     }
 }
 

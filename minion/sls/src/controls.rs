@@ -1,0 +1,46 @@
+//! Reads the keys of a pillar or of the grains that control the minion itself.
+//!
+//! Masters and minions share this code, so that both understand a blackout in the same way.
+
+use crate::data::{Value, get, items, lookup_path, pairs, python_str, to_json};
+use saltern_wire::pillar::PillarControls;
+
+/// The key in the pillar or the grains that puts a minion into blackout.
+pub const BLACKOUT_KEY: &str = "minion_blackout";
+
+/// The key that lists the functions that a minion in blackout still runs.
+pub const BLACKOUT_WHITELIST_KEY: &str = "minion_blackout_whitelist";
+
+/// The pillar keys that configure features of Salt's minion that Saltern does not have.
+const UNSUPPORTED_KEYS: [&str; 2] = ["schedule", "beacons"];
+
+/// Returns the controls that `data`, a pillar or the grains, sets.
+pub fn controls(data: &Value) -> PillarControls {
+    let is_set = |key: &str| get(data, key).is_some_and(|value| value.is_true());
+
+    // As for `config.get`, the key `master` holds the defaults for some keys.
+    let setting = |key: &str| {
+        let value = get(data, key)
+            .or_else(|| lookup_path(data, &Value::from(format!("master:{key}")), ":"));
+        value.map(|value| to_json(&value)).unwrap_or_default()
+    };
+
+    // Salt tests the whitelist with Python's `in`, which also finds the keys of a mapping.
+    let whitelist = || {
+        let listed = get(data, BLACKOUT_WHITELIST_KEY).unwrap_or_default();
+        let keys = pairs(&listed).into_iter().map(|(key, _)| key);
+        let names = items(&listed).into_iter().chain(keys);
+        names.filter(|name| name.as_str().is_some()).map(|name| python_str(&name)).collect()
+    };
+
+    PillarControls {
+        blackout: is_set(BLACKOUT_KEY).then(whitelist),
+        test: setting("test") == true,
+        mine_functions: setting("mine_functions"),
+        unsupported: UNSUPPORTED_KEYS
+            .into_iter()
+            .filter(|key| is_set(key))
+            .map(Into::into)
+            .collect(),
+    }
+}
