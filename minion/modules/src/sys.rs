@@ -1,54 +1,161 @@
 //! The `sys.*` functions, which list and document the execution and state functions of this minion.
+//!
+//! If the bridge is enabled, stock Salt answers the same call, and its answer is merged with ours. A function that both have is described as the built-in one, because that is the one that runs.
 
-use super::{Args, Context, Function, FunctionResult, all_states};
+use super::{Args, Function, FunctionError, FunctionResult, Host, Invocation, all_states};
 use crate::documentation::Kind;
-use saltern_wire::{Value, catalog};
+use saltern_wire::catalog::{Parameter, ParameterKind};
+use saltern_wire::target::Glob;
+use saltern_wire::{Map, Value, catalog};
 use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::immediate("sys.doc", doc),
-    Function::immediate("sys.list_functions", list_functions),
-    Function::immediate("sys.list_state_functions", list_state_functions),
-    Function::immediate("sys.state_doc", state_doc),
+    Function::reads("sys.argspec", |host, args| argspec(host, args, Kind::Execution)),
+    Function::reads("sys.doc", |host, args| doc(host, args, Kind::Execution)),
+    Function::reads("sys.list_functions", |host, args| list_functions(host, args, Kind::Execution)),
+    Function::reads("sys.list_modules", |host, args| list_modules(host, args, Kind::Execution)),
+    Function::reads("sys.list_state_functions", |host, args| {
+        list_functions(host, args, Kind::State)
+    }),
+    Function::reads("sys.list_state_modules", |host, args| list_modules(host, args, Kind::State)),
+    // Each job loads the tree's custom modules again, so there is nothing to reload.
+    Function::immediate("sys.reload_modules", |_, _| Ok(Value::from(true).into())),
+    Function::reads("sys.state_argspec", |host, args| argspec(host, args, Kind::State)),
+    Function::reads("sys.state_doc", |host, args| doc(host, args, Kind::State)),
 ];
 
-/// Returns whether the function `name` is selected by `filters`, which are function names or module
-/// names. An empty list selects every function.
+/// Returns the parameters of all built-in functions of one `kind`, by name.
+fn built_in(kind: Kind) -> BTreeMap<&'static str, &'static [Parameter]> {
+    match kind {
+        Kind::Execution => catalog::all().map(|entry| (entry.name, entry.parameters)).collect(),
+        Kind::State => all_states().map(|state| (state.name, state.parameters)).collect(),
+    }
+}
+
+fn module_of(function: &str) -> &str {
+    function.split('.').next().unwrap_or(function)
+}
+
+/// Returns whether the function `name` is selected by `filters`, which are names of modules, or globs for names of functions. An empty list selects every function.
 fn is_selected(name: &str, filters: &[String]) -> bool {
     let selects = |filter: &String| {
-        name == filter
-            || name.strip_prefix(filter.as_str()).is_some_and(|rest| rest.starts_with('.'))
+        module_of(name) == filter.trim_end_matches('.') || Glob::new(filter).matches(name)
     };
     filters.is_empty() || filters.iter().any(selects)
 }
 
-/// Returns the documentation of the selected functions of one `kind`, by name.
-fn selected_documentation(kind: Kind, args: &Args) -> FunctionResult {
+/// Returns stock Salt's answer to a call with the arguments `filters`, or null if the bridge is disabled. `functions` names the function to call for execution functions, and the one for states.
+///
+/// Fails if the bridge is enabled and Salt does not answer.
+fn ask_salt(
+    host: &Host,
+    kind: Kind,
+    functions: [&str; 2],
+    filters: &[String],
+) -> Result<Value, FunctionError> {
+    // Starting Salt takes seconds, so skip it if the caller names only built-in functions.
+    let known = built_in(kind);
+    if !filters.is_empty() && filters.iter().all(|filter| known.contains_key(filter.as_str())) {
+        return Ok(Value::Null);
+    }
+
+    let function = match kind {
+        Kind::Execution => functions[0],
+        Kind::State => functions[1],
+    };
+    let call = Invocation {
+        function: function.into(),
+        arguments: filters.iter().map(|filter| filter.as_str().into()).collect(),
+        keywords: Map::new(),
+    };
+    Ok(host.tree().describe_salt(&call, kind == Kind::State).transpose()?.unwrap_or_default())
+}
+
+/// Returns the sorted names of the selected functions, both built in and bridged.
+fn function_names(host: &Host, args: &Args, kind: Kind) -> Result<BTreeSet<String>, FunctionError> {
     let filters = args.rest_texts()?;
+    let bridged =
+        ask_salt(host, kind, ["sys.list_functions", "sys.list_state_functions"], &filters)?;
+
+    let mut names: BTreeSet<String> = built_in(kind).into_keys().map(str::to_owned).collect();
+    names.retain(|name| is_selected(name, &filters));
+    names.extend(
+        bridged.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned),
+    );
+    Ok(names)
+}
+
+fn list_functions(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
+    Ok(json!(function_names(host, args, kind)?).into())
+}
+
+fn list_modules(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
+    let names = function_names(host, args, kind)?;
+    let modules: BTreeSet<&str> = names.iter().map(|name| module_of(name)).collect();
+    Ok(json!(modules).into())
+}
+
+/// Returns the entries of `built_in` and of the mapping `bridged`, sorted by name.
+fn merge<'a>(built_in: impl Iterator<Item = (&'a str, Value)>, bridged: &Value) -> Map {
+    let mut merged: BTreeMap<String, Value> =
+        bridged.as_object().cloned().unwrap_or_default().into_iter().collect();
+    merged.extend(built_in.map(|(name, value)| (name.to_owned(), value)));
+    merged.into_iter().collect()
+}
+
+/// Implements `sys.doc` and `sys.state_doc`. Fails if no function is selected, because an empty result would look like success.
+fn doc(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
+    let filters = args.rest_texts()?;
+    let bridged = ask_salt(host, kind, ["sys.doc", "sys.state_doc"], &filters)?;
     let selected = kind.sections().filter(|section| is_selected(section.name, &filters));
-    Ok(selected.map(|section| (section.name, section.text)).collect::<Value>().into())
+    let texts = merge(selected.map(|section| (section.name, section.text.into())), &bridged);
+
+    if texts.is_empty() {
+        return Err(FunctionError::Failed(format!(
+            "no function matches {}; check the name, or set `salt_bridge: true` if only Salt has \
+             the function",
+            filters.join(", ")
+        )));
+    }
+    Ok(Value::from(texts).into())
 }
 
-fn doc(_: &Context, args: &Args) -> FunctionResult {
-    selected_documentation(Kind::Execution, args)
+/// Implements `sys.argspec` and `sys.state_argspec`.
+fn argspec(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
+    let filters = [args.text("module")?.unwrap_or_default()];
+    let bridged = ask_salt(host, kind, ["sys.argspec", "sys.state_argspec"], &filters)?;
+    let selected = built_in(kind).into_iter().filter(|(name, _)| is_selected(name, &filters));
+    let signatures = selected.map(|(name, parameters)| (name, describe(parameters)));
+    Ok(Value::from(merge(signatures, &bridged)).into())
 }
 
-fn list_functions(_: &Context, args: &Args) -> FunctionResult {
-    let filters = args.rest_texts()?;
-    let names: Vec<&str> =
-        catalog::all().map(|entry| entry.name).filter(|name| is_selected(name, &filters)).collect();
-    Ok(json!(names).into())
+/// Describes a signature in Salt's format, which has null in place of an empty list and of false.
+fn describe(parameters: &[Parameter]) -> Value {
+    let mut names = Vec::new();
+    let mut defaults = Vec::new();
+    for parameter in parameters.iter().filter(|parameter| parameter.is_single()) {
+        names.push(parameter.name);
+        if let ParameterKind::Optional(default) = parameter.form {
+            defaults.push(parse_default(default));
+        }
+    }
+
+    let has = |form| parameters.iter().any(|parameter| parameter.form == form).then_some(true);
+    json!({
+        "args": (!names.is_empty()).then_some(&names),
+        "defaults": (!defaults.is_empty()).then_some(&defaults),
+        "varargs": has(ParameterKind::Rest),
+        "kwargs": has(ParameterKind::Keywords),
+    })
 }
 
-fn state_doc(_: &Context, args: &Args) -> FunctionResult {
-    selected_documentation(Kind::State, args)
-}
-
-fn list_state_functions(_: &Context, args: &Args) -> FunctionResult {
-    let filters = args.rest_texts()?;
-    Ok(all_states()
-        .map(|state| state.name)
-        .filter(|name| is_selected(name, &filters))
-        .collect::<Value>()
-        .into())
+/// Converts the default of a parameter, which is written as a Python literal, to a value.
+fn parse_default(literal: &str) -> Value {
+    match literal {
+        "None" => Value::Null,
+        "True" => true.into(),
+        "False" => false.into(),
+        _ => serde_json::from_str(literal).unwrap_or_else(|_| literal.trim_matches('\'').into()),
+    }
 }

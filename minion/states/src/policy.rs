@@ -8,33 +8,28 @@ use crate::settings::SaltSettings;
 use saltern_modules::{Args, Invocation};
 use saltern_wire::catalog::{self, Flag};
 
-/// The modules whose functions are never passed to stock Salt. In Salt, these modules have further
-/// functions that can run any state or function, or reveal the pillar. A permission such as
-/// `state.*` is not meant to allow that.
-const NEVER_BRIDGED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
-
-/// Returns whether a call of `function` is passed to stock Salt through the bridge.
+/// Returns whether a job that calls `function` is passed to stock Salt through the bridge.
 ///
-/// The bridge must be enabled. The function must not be built in, must not need Salt's daemons, and
-/// must not belong to a sensitive module such as `state` or `pillar`.
+/// The bridge must be enabled, the function must not be built in, and Salt must be able to run it.
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
-    settings.bridge
-        && catalog::find(function).is_none()
-        && !saltern_bridge::needs_daemons(function)
-        && function
-            .split_once('.')
-            .is_some_and(|(module, _)| !NEVER_BRIDGED_MODULES.contains(&module))
+    settings.bridge && catalog::find(function).is_none() && can_run_in_salt(function)
 }
 
 /// Returns whether stock Salt may run a call of the built-in `function` that reaches one of its limits.
 ///
-/// Shadow mode allows a function because its built-in version changes nothing, which says nothing about Salt's version.
+/// Shadow mode allows a function because its built-in version changes nothing, which says nothing about Salt's version. In the same way, the permission for a function in a sensitive module covers only its built-in version.
 pub fn may_fall_back_on_salt(settings: &SaltSettings, function: &str) -> bool {
-    !settings.shadow
-        && !saltern_bridge::needs_daemons(function)
+    !settings.shadow && !catalog::is_in_sensitive_module(function) && can_run_in_salt(function)
+}
+
+/// Returns whether the bridge can run `function` as a job.
+///
+/// Salt's `state.*` would run states outside the minion's run lock, beside another run. `__filter__.*` stands for Jinja filters, which are not functions.
+fn can_run_in_salt(function: &str) -> bool {
+    !saltern_bridge::needs_daemons(function)
         && function
             .split_once('.')
-            .is_some_and(|(module, _)| !NEVER_BRIDGED_MODULES.contains(&module))
+            .is_some_and(|(module, _)| !matches!(module, "state" | "__filter__"))
 }
 
 /// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.
@@ -71,10 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_for_the_module_test_reaches_no_other_function_through_the_bridge() {
+    fn a_job_reaches_every_function_of_salt_that_needs_no_daemon_and_runs_no_states() {
         let settings = SaltSettings { bridge: true, ..SaltSettings::default() };
-        assert!(is_bridged(&settings, "lvm.version"));
-        assert!(!is_bridged(&settings, "test.try") && !is_bridged(&settings, "test.opts_pkg"));
+        for function in ["lvm.version", "test.opts_pkg", "pillar.ext", "cp.list_minion_files"] {
+            assert!(is_bridged(&settings, function), "{function}");
+        }
+        for function in ["test.ping", "publish.publish", "state.pkg", "__filter__.xml"] {
+            assert!(!is_bridged(&settings, function), "{function}");
+        }
     }
 
     #[test]

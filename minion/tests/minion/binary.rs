@@ -182,9 +182,9 @@ fn functions_return_values_in_salts_format() {
 
     let (names, _) = call(&["sys.list_functions", "test"]);
     assert!(
-        names
-            .as_array()
-            .is_some_and(|names| names.contains(&json!("test.ping")) && names.len() == 9),
+        names.as_array().is_some_and(
+            |names| names.contains(&json!("test.ping")) && !names.contains(&json!("cmd.run"))
+        ),
         "{names}"
     );
 

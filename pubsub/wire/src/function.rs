@@ -152,6 +152,8 @@ impl Invocation {
         catalog::has(&self.function, Flag::RunsCode)
             || catalog::has(&self.function, Flag::RevealsSecrets)
             || self.passes_code_argument()
+            || (catalog::is_in_sensitive_module(&self.function)
+                && catalog::find(&self.function).is_none())
             || self.sets_grain_with_syntax()
     }
 

@@ -53,6 +53,17 @@ pub trait Tree {
         None
     }
 
+    /// Runs a call of a function such as `sys.doc` in stock Salt, and returns its list or mapping of functions. Those that cannot be used through the bridge are left out. `of_states` is whether they are state functions.
+    ///
+    /// Returns `None` if the bridge is disabled.
+    fn describe_salt(
+        &self,
+        _call: &Invocation,
+        _of_states: bool,
+    ) -> Option<Result<Value, FunctionError>> {
+        None
+    }
+
     /// Runs `call` in stock Salt, because the built-in function lacks a feature that it requests.
     ///
     /// Fails with a message that names the feature if stock Salt is not available or must not run the call.

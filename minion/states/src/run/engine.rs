@@ -441,6 +441,29 @@ impl modules::Tree for RunContext {
         }
     }
 
+    fn describe_salt(
+        &self,
+        call: &Invocation,
+        of_states: bool,
+    ) -> Option<Result<Value, FunctionError>> {
+        let is_usable = |name: &str| {
+            if of_states {
+                !super::validate::is_daemon_state(name)
+            } else {
+                crate::policy::is_bridged(&self.settings.salt, name)
+            }
+        };
+
+        Some(self.call_salt(call)?.map(|mut returned| {
+            if let Some(names) = returned.value.as_array_mut() {
+                names.retain(|name| name.as_str().is_some_and(is_usable));
+            } else if let Some(descriptions) = returned.value.as_object_mut() {
+                descriptions.retain(|name, _| is_usable(name));
+            }
+            returned.value
+        }))
+    }
+
     fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         let refusal = limits::call_refusal(&self.settings.salt, &call.function, unsupported);
         let result = if refusal.needs_bridge() { self.call_salt(call) } else { None };

@@ -141,7 +141,7 @@ impl Engine {
             (_, Some(location)) => problems
                 .state_needs_salt
                 .push(needs_bridge(format!("the state function '{name}' of {location}"))),
-            (None, None) if DAEMON_STATE_MODULES.contains(&state.module.as_str()) => {
+            (None, None) if is_daemon_state(&name) => {
                 problems.fatal.push(refuse(format!(
                     "the state function '{name}' is not supported, because it needs Salt's own \
                      daemons; remove that state from the SLS file"
@@ -281,6 +281,11 @@ impl Engine {
 
         Some(errors)
     }
+}
+
+/// Returns whether `name` is a state module that needs Salt's own daemons, or a function of one.
+pub(super) fn is_daemon_state(name: &str) -> bool {
+    DAEMON_STATE_MODULES.contains(&name.split('.').next().unwrap_or(name))
 }
 
 /// Returns whether an execution function is built in and changes nothing.

@@ -48,6 +48,26 @@ fn the_functions_of_templates_report_invalid_arguments() {
     }
 }
 
+#[test]
+fn the_sys_functions_describe_the_built_in_functions() {
+    let sandbox = sandbox();
+    let signature =
+        json!({"args": ["tgt", "delimiter"], "defaults": [":"], "varargs": null, "kwargs": null});
+    for (call, expected) in [
+        ("sys.argspec match.grain", json!({"match.grain": signature})),
+        ("sys.list_functions 'log.e*'", json!(["log.error", "log.exception"])),
+        ("sys.list_modules 'slsu*' log", json!(["log", "slsutil"])),
+        ("sys.list_state_modules 'kmo*'", json!(["kmod"])),
+        ("sys.reload_modules", json!(true)),
+    ] {
+        assert_eq!(sandbox.call(call), expected, "{call}");
+    }
+
+    assert_eq!(sandbox.call("sys.state_argspec test")["test.nop"]["kwargs"], true);
+    let advice = "no function matches no.such; check the name, or set `salt_bridge: true` if only Salt has the function";
+    sandbox.assert_fails("sys.doc no.such", 1, &[advice]);
+}
+
 /// These functions have a second implementation in the renderer, for pillar templates on masters.
 #[test]
 fn a_module_and_the_renderer_give_the_same_result() {

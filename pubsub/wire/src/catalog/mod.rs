@@ -29,6 +29,9 @@ pub use parameter::{
 /// minion can only run them by calling stock Salt in Python.
 const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];
 
+/// The modules in which Salt has further functions that can run any function, or reveal the configuration or the pillar. A permission such as `test.*` is not meant to allow that.
+const SENSITIVE_MODULES: [&str; 4] = ["config", "cp", "pillar", "test"];
+
 /// A row of the catalog, which describes one built-in execution function.
 #[derive(Debug)]
 pub struct Entry {
@@ -101,6 +104,11 @@ pub fn has(function: &str, flag: Flag) -> bool {
 /// in.
 pub fn is_in_state_module(function: &str) -> bool {
     function.starts_with("state.")
+}
+
+/// Returns whether `function` belongs to a module whose built-in functions are less powerful than Salt's. A caller of a function in it that is not built in also needs unrestricted permission for `cmd.run`.
+pub fn is_in_sensitive_module(function: &str) -> bool {
+    function.split_once('.').is_some_and(|(module, _)| SENSITIVE_MODULES.contains(&module))
 }
 
 /// Returns whether every job of `function` must name the revisions (git commits) of the files and

@@ -54,10 +54,9 @@ fn only_these_functions_run_without_a_journal_entry() {
     let expected = "
         grains.get grains.item grains.items mine.get mine.valid network.interfaces network.ip_addrs
         saltutil.find_job saltutil.running status.diskusage status.loadavg status.meminfo
-        status.procs status.refusals status.uptime sys.doc sys.list_functions
-        sys.list_state_functions sys.state_doc test.arg test.arg_clean test.collatz
-        test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
-        test.outputter test.ping test.raise_exception test.retcode test.true test.version
+        status.procs status.refusals status.uptime sys.reload_modules test.arg test.arg_clean
+        test.collatz test.deprecation_warning test.echo test.exception test.fail test.false test.fib
+        test.kwarg test.outputter test.ping test.raise_exception test.retcode test.true test.version
         test.versions_report
     ";
     assert_eq!(with_flag(Flag::Pure), names(expected));
@@ -80,11 +79,13 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         ps.swap_memory ps.top ps.total_physical_memory ps.virtual_memory service.available
         service.disabled service.enabled service.get_all service.get_disabled service.get_enabled
         service.get_running service.masked service.missing service.show service.status status.time
-        sysctl.get sysctl.show system.get_computer_desc system.get_computer_name
-        system.get_system_date system.get_system_date_time system.get_system_time test.conf_test
-        test.provider test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset
-        timezone.get_zone timezone.get_zonecode timezone.zone_compare user.getent user.info
-        user.list_groups user.list_users user.primary_group
+        sys.argspec sys.doc sys.list_functions sys.list_modules sys.list_state_functions
+        sys.list_state_modules sys.state_argspec sys.state_doc sysctl.get sysctl.show
+        system.get_computer_desc system.get_computer_name system.get_system_date
+        system.get_system_date_time system.get_system_time test.conf_test test.provider
+        test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset timezone.get_zone
+        timezone.get_zonecode timezone.zone_compare user.getent user.info user.list_groups
+        user.list_users user.primary_group
     ";
     assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
 }
@@ -161,6 +162,17 @@ fn functions_that_test_pillar_values_against_a_pattern_reveal_secrets() {
 }
 
 #[test]
+fn salts_further_functions_of_sensitive_modules_need_the_grant_for_any_command() {
+    let needs_grant = |function: &str| {
+        !crate::function::Invocation::from_words(function, &[]).expect("a call").nested().is_empty()
+    };
+    assert!(
+        names("config.custom cp.custom pillar.custom test.custom").into_iter().all(needs_grant)
+    );
+    assert!(!names("test.ping pillar.ls lvm.version").into_iter().any(needs_grant));
+}
+
+#[test]
 fn these_parameters_need_the_grant_for_any_command() {
     let mut marked = Vec::new();
     for entry in all() {
@@ -227,7 +239,10 @@ fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
     for entry in all() {
         let loads_pillar =
             entry.runner == Runner::Engine && entry.name != "saltutil.refresh_pillar";
-        let expected = loads_pillar || prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
+        let describes = entry.name.starts_with("sys.") && !entry.has(Flag::Pure);
+        let expected = loads_pillar
+            || describes
+            || prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
         assert_eq!(needs_revisions(entry.name), expected, "{}", entry.name);
     }
 }

@@ -164,6 +164,14 @@ impl Tree for RecordingTree {
         self.tree.setting(layer, key)
     }
 
+    fn describe_salt(
+        &self,
+        call: &Invocation,
+        of_states: bool,
+    ) -> Option<Result<Value, FunctionError>> {
+        self.tree.describe_salt(call, of_states)
+    }
+
     fn call_unsupported(&self, call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         self.tree.call_unsupported(call, unsupported)
     }

@@ -99,6 +99,38 @@ fn a_tree_with_python_makes_the_same_files_as_under_salt() {
     sandbox.assert_shell("salt-call saltutil.sync_modules", 0, &["modules.shop"]);
 }
 
+#[test]
+fn the_sys_functions_include_what_the_bridge_provides() {
+    let sandbox = MinionSandbox::new(&bridge_settings(), "\n-- salt/a.sls");
+
+    sandbox.assert_shell("salt-call sys.doc baredoc.list_states", 0, &["CLI Example"]);
+    sandbox.assert_shell("salt-call sys.state_argspec loop.until", 0, &["condition"]);
+
+    let listed = sandbox.assert_shell(
+        "salt-call sys.list_functions",
+        0,
+        &["baredoc.list_states", "state.plan"],
+    );
+    assert!(!listed.contains("publish.publish") && !listed.contains("state.pkg"), "{listed}");
+}
+
+#[test]
+fn salt_runs_a_call_that_reaches_a_limit_of_a_built_in_function() {
+    let files = "
+-- salt/a.sls
+{% set merged = salt['slsutil.merge']({'a': 1}, {'a': 2}, 'list') %}
+TMP/out:
+  file.serialize:
+    - dataset: {merged: {{ merged.a|length }} }
+    - serializer: yamlex";
+    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+
+    let states = sandbox.run_states("salt-call state.apply a", 0);
+    assert_eq!(states[0]["__engine__"], "salt");
+    sandbox.assert_shell("cat out", 0, &["{merged: 2}"]);
+    sandbox.assert_shell("salt-call slsutil.serialize yamlex '{s: {a: b}}'", 0, &["s: {a: b}"]);
+}
+
 /// The `pydsl` renderer produces the same files through the bridge as under stock Salt. The test
 /// uses Salt 3006, because 3008 has dropped this renderer.
 #[test]

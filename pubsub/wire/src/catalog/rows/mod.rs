@@ -32,7 +32,7 @@ mod timezone;
 
 use super::Entry;
 
-/// The rows of all modules, in the order in which `sys.list_functions` returns them.
+/// The rows of all modules.
 pub(super) const BY_MODULE: &[&[Entry]] = &[
     account::ROWS,
     alternatives::ROWS,
