@@ -41,7 +41,7 @@ impl JobPool {
     /// Fails if the job cannot be submitted.
     pub async fn open(&self) -> anyhow::Result<(JobId, u32)> {
         let submit = SubmitJobRequest {
-            target: Target { kind: TargetKind::Glob, expression: "*".into() },
+            target: Target::new(TargetKind::Glob, "*"),
             function: "test.ping".into(),
             arguments: Vec::new(),
             keywords: Map::new(),

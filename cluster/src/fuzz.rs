@@ -223,7 +223,7 @@ fn fuzz_api_body() {
         match route.as_str() {
             "submit" => body::<SubmitJobRequest>(json).and_then(|wanted| {
                 submit::check(&wanted, "root").ok()?;
-                wanted.target.matcher(&mut Budget::full()).ok().map(drop)
+                wanted.target.matcher(&Default::default(), &mut Budget::full()).ok().map(drop)
             }),
             "accept" => decide(Decision::Accept),
             "reject" => decide(Decision::Reject),
@@ -270,8 +270,9 @@ fn fuzz_api_query() {
             "/v1/jobs" => has_valid_freshness && read::<job::JobListQuery>(&uri).is_some(),
             "/v1/mine" => {
                 has_valid_freshness
-                    && read::<mine::MineQuery>(&uri)
-                        .is_some_and(|wanted| wanted.target().matcher(&mut Budget::full()).is_ok())
+                    && read::<mine::MineQuery>(&uri).is_some_and(|wanted| {
+                        wanted.target().matcher(&Default::default(), &mut Budget::full()).is_ok()
+                    })
             }
             _ => has_valid_freshness,
         }

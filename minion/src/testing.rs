@@ -164,7 +164,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         function: function.into(),
         arguments: Vec::new(),
         keywords: Map::new(),
-        target: Target { kind: Default::default(), expression: "*".into() },
+        target: Target::new(Default::default(), "*"),
         targets: RoaringBitmap::from_iter([ORDINAL.0]),
         user: "root".into(),
         opened: time(number),

@@ -195,6 +195,15 @@ saltern_config_loader::keys! {
             #[key(Integer, default = "86400", change = ClusterSetting)]
             keep_jobs_seconds: u64,
 
+            /// Named targets, for `-N`, `N@` and top files. This is a cluster setting.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{web: 'G@role:web'}",
+                change = ClusterSetting
+            )]
+            nodegroups: Map,
+
             /// The time between two keepalives that a master sends to its minions, in milliseconds.
             /// This is a cluster setting.
             #[key(Integer, default = "5000", change = ClusterSetting)]
@@ -447,10 +456,6 @@ saltern_config_loader::keys! {
             /// Whether pillar templates may print undefined variables. Otherwise rendering fails.
             #[key(Boolean, default = "false")]
             allow_undefined: bool,
-
-            /// Named compound targets that pillar top files can refer to.
-            #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
-            nodegroups: Map,
         }
 
         section "Stock Salt" {
@@ -504,6 +509,7 @@ impl MasterKeys {
             ("job_ttl_ms", json!(self.job_ttl_ms)),
             ("keep_jobs_seconds", json!(self.keep_jobs_seconds)),
             ("keepalive_interval_ms", json!(self.keepalive_interval_ms)),
+            ("nodegroups", json!(self.nodegroups)),
             ("preferred_region", json!(self.preferred_region.as_ref().map(|name| &name.0))),
             ("profile", json!(self.profile)),
         ];

@@ -36,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const APPLIED_FILE: &str = "applied-settings.json";
 
 /// The maximum size of [`APPLIED_FILE`] that is read, in bytes. The file holds a handful of short
-/// values.
-const APPLIED_BYTES_MAX: u64 = 64 * 1024;
+/// values and the node groups.
+const APPLIED_BYTES_MAX: u64 = 256 * 1024;
 
 /// The timeout of one attempt to have a majority confirm that this master's copy of the cluster
 /// settings is current.

@@ -26,7 +26,7 @@ use saltern_wire::function::{Invocation, split_command_line};
 use saltern_wire::io::draw;
 use saltern_wire::limits::PILLAR_BYTES_MAX;
 use saltern_wire::pillar::Labels;
-use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::target::{Budget, NodeGroups, Target, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -58,6 +58,8 @@ pub(crate) struct RenderInputs {
     pub job_pillar: Map,
     /// The environments whose top file is not merged with the top file of `base`.
     pub unmerged: Vec<String>,
+    /// The cluster's current node groups. A minion's request cannot choose older ones.
+    pub nodegroups: NodeGroups,
 }
 
 /// The master's side of one pillar rendering. It serves the files and functions that templates
@@ -128,6 +130,7 @@ impl RenderHost {
         let mut options = master.config.options.clone();
         options.insert("id".into(), inputs.minion.as_str().into());
         options.insert("pillarenv".into(), inputs.environment.clone().into());
+        options.insert("nodegroups".into(), inputs.nodegroups.definitions().clone().into());
         options.insert("__role".into(), "master".into());
         options.insert(UNMERGED_PILLAR_TOPS.into(), inputs.unmerged.clone().into());
         options.insert(PILLARENV_NARROWS.into(), (!master.config.trusts_pillarenv).into());
@@ -186,7 +189,7 @@ impl RenderHost {
         let kind = TargetKind::from_name(kind).ok_or_else(|| {
             format!("mine.get does not support tgt_type '{kind}' in pillar templates")
         })?;
-        let target = Target { kind, expression: argument(call, first, "tgt")?.into() };
+        let target = Target::new(kind, argument(call, first, "tgt")?);
         let function = argument(call, first + 1, "fun")?;
 
         // Find the minions that match the target.
@@ -195,7 +198,8 @@ impl RenderHost {
 
         // The matcher is dropped before the next call, so a loop in a template uses up the budget's
         // steps but not its memory.
-        let matcher = target.stored_matcher(budget).map_err(error_message)?;
+        let matcher =
+            target.stored_matcher(&self.inputs.nodegroups, budget).map_err(error_message)?;
         let owners =
             tables.select(&matcher, &ReadScope::default(), budget).map_err(error_message)?;
 

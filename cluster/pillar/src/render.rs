@@ -139,6 +139,7 @@ impl Rendering {
             only_narrows,
             job_pillar,
             unmerged,
+            nodegroups: master.tables().nodegroups(),
         };
 
         let snapshot = master.snapshot(&revisions)?;

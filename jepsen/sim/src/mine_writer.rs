@@ -136,7 +136,7 @@ impl Miner {
         };
 
         let submit = SubmitJobRequest {
-            target: Target { kind: TargetKind::List, expression: self.minion.name() },
+            target: Target::new(TargetKind::List, self.minion.name()),
             function: "mine.send".into(),
             arguments: vec![MINE_FUNCTION.into(), self.value.into()],
             keywords: saltern_wire::Map::new(),

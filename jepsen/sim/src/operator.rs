@@ -259,7 +259,7 @@ impl Operator {
         };
 
         let submit = SubmitJobRequest {
-            target: Target { kind: TargetKind::List, expression },
+            target: Target::new(TargetKind::List, expression),
             function: function.into(),
             arguments: vec![argument],
             keywords: saltern_wire::Map::new(),

@@ -4,20 +4,18 @@
 //! Only the minion's id and its labels cannot be forged.
 //!
 //! **Caveats.** The targets of top files are parsed, but templates are only searched for the words
-//! `grains` and `pillarenv`, and for quoted targets on lines that call `ifelse`. That search covers
+//! `grains` and `pillarenv`, and for quoted targets on lines that call `ifelse` or a `match`
+//! function. That search covers
 //! top files, includes, files with encrypted values, and lines that set a key on which an external
 //! pillar source depends.
 
-use crate::data::{Value, get, items, pairs, python_str};
+use crate::data::{Value, items, pairs, python_str};
 use crate::error::{Error, SourceLocation};
 use crate::jinja::{PGP_BEGIN, Renderer, include_lines};
 use crate::top::{self, TOP_FILE};
 use saltern_wire::pillar::LABELS_GRAIN;
+use saltern_wire::target::Budget;
 use std::fmt;
-
-/// The maximum depth to which nested node groups are followed. A limit is needed because a group
-/// may name itself.
-const NODEGROUP_DEPTH_MAX: usize = 8;
 
 /// The name of the option that lists the pillar keys from which external pillar sources build their
 /// paths.
@@ -128,7 +126,7 @@ fn find_in_targets(
         let entries = items(&entries);
         let kind = top::target_option(&entries, "match")
             .map_or_else(|| "compound".into(), |kind| python_str(&kind));
-        if uses_forgeable_grain(renderer, &kind, &target, 0) {
+        if uses_forgeable_grain(renderer, &kind, &target) {
             let sls = entries.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ");
             exposures.push(Exposure { location: locate(&target), target, sls });
         } else if let Some(inner) = top::target_option(&entries, "subfilter") {
@@ -138,29 +136,10 @@ fn find_in_targets(
 }
 
 /// Returns whether `target`, read by Salt's matcher `kind`, depends on a grain that a minion could
-/// forge. `depth` is the number of node groups followed so far.
-fn uses_forgeable_grain(renderer: &Renderer, kind: &str, target: &str, depth: usize) -> bool {
-    match kind {
-        "grain" | "grain_pcre" => !is_unforgeable(words(target).next().unwrap_or_default()),
-        // A subnet is matched against the `ipv4` and `ipv6` grains.
-        "ipcidr" => true,
-        "nodegroup" if depth < NODEGROUP_DEPTH_MAX => {
-            let group = get(&renderer.option("nodegroups"), target).unwrap_or_default();
-            items(&group).iter().any(|part| {
-                uses_forgeable_grain(renderer, "compound", &python_str(part), depth + 1)
-            })
-        }
-        "compound" => target.split_whitespace().filter_map(|word| word.split_once('@')).any(
-            |(prefix, target)| {
-                let kinds = [('G', "grain"), ('P', "grain"), ('S', "ipcidr"), ('N', "nodegroup")];
-                kinds.iter().any(|(letter, kind)| {
-                    prefix.starts_with(*letter)
-                        && uses_forgeable_grain(renderer, kind, target, depth)
-                })
-            },
-        ),
-        _ => false,
-    }
+/// forge. An invalid target does not, because it selects nothing.
+fn uses_forgeable_grain(renderer: &Renderer, kind: &str, target: &str) -> bool {
+    let compiled = renderer.matcher().compile(kind, target, ":", &mut Budget::full());
+    compiled.is_ok_and(|matcher| !matcher.grain_names().into_iter().all(is_unforgeable))
 }
 
 /// Finds the lines of the template `source` that have a Jinja tag and mention a forgeable grain or
@@ -176,7 +155,8 @@ fn find_in_template(renderer: &Renderer, path: &str, source: &str, sls: &str) ->
             grain_names.find(|grain| !is_unforgeable(grain)).map(|grain| format!("grains.{grain}"));
         let target = grain
             .or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))
-            .or_else(|| forgeable_ifelse_target(renderer, text))?;
+            .or_else(|| forgeable_ifelse_target(renderer, text))
+            .or_else(|| forgeable_match_call(renderer, text))?;
         Some(Exposure {
             location: SourceLocation { file: path.into(), line },
             target,
@@ -191,8 +171,40 @@ fn forgeable_ifelse_target(renderer: &Renderer, line: &str) -> Option<String> {
     let (_, arguments) = line.split_once("ifelse")?;
     arguments
         .split(['\'', '"'])
-        .find(|target| uses_forgeable_grain(renderer, "compound", target, 0))
+        .find(|target| uses_forgeable_grain(renderer, "compound", target))
         .map(str::to_owned)
+}
+
+/// Returns the first call of a `match` function in `line` that may depend on a forgeable grain, as
+/// its target or else as the function's name.
+///
+/// A call counts unless its targets are written out on this line and read no such grain.
+fn forgeable_match_call(renderer: &Renderer, line: &str) -> Option<String> {
+    const QUOTES: [char; 2] = ['\'', '"'];
+
+    line.split("match.").skip(1).find_map(|call| {
+        let function = words(call).next()?;
+        let arguments = call.split_once('(').map_or("", |(_, arguments)| arguments.trim_start());
+
+        let (kind, is_written_out) = match function {
+            "grain" | "grain_pcre" | "ipcidr" | "compound" => {
+                let literal =
+                    arguments.strip_prefix(QUOTES).and_then(|rest| rest.split_once(QUOTES));
+                (function, literal.is_some_and(|(_, after)| after.starts_with(')')))
+            }
+            "filter_by" | "search_by" => {
+                let is_on_one_line = arguments.contains("%}") || arguments.contains(") }}");
+                let may_be_other_kind =
+                    ["grain", "ipcidr", "tgt_type"].iter().any(|word| arguments.contains(word));
+                ("compound", arguments.starts_with('{') && is_on_one_line && !may_be_other_kind)
+            }
+            _ => return None,
+        };
+
+        let mut quoted = arguments.split(QUOTES).skip(1).step_by(2);
+        let target = quoted.find(|target| uses_forgeable_grain(renderer, kind, target));
+        target.map(str::to_owned).or_else(|| (!is_written_out).then(|| format!("match.{function}")))
+    })
 }
 
 /// Splits `text` into words made of letters, digits, `_`, `-` and `*`.

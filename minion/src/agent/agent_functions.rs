@@ -271,17 +271,10 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
     let function = args.required_text("fun")?;
 
     let type_name = args.text("tgt_type")?;
-    let kind = type_name
-        .as_deref()
-        .map_or(Some(TargetKind::Glob), TargetKind::from_name)
-        .ok_or_else(|| {
-            ArgumentError(format!(
-                "invalid tgt_type {:?}; use glob, pcre, list, grain or compound",
-                type_name.unwrap_or_default()
-            ))
-        })?;
+    let kind = TargetKind::parse(type_name.as_deref().unwrap_or("glob"))
+        .map_err(|error| ArgumentError(format!("invalid tgt_type: {error}")))?;
 
-    let call = Call::MineGet { target: Target { kind, expression }, function };
+    let call = Call::MineGet { target: Target::new(kind, expression), function };
     let CallResponse::Mine(entries) = loop_handle
         .request(|reply| LoopRequest::Master(call, reply))
         .await?

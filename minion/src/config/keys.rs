@@ -226,7 +226,8 @@ saltern_config_loader::keys! {
             )]
             state_root: String,
 
-            /// Named compound targets that top files can refer to.
+            /// Named targets for top files and the `match` functions. The cluster's setting
+            /// `nodegroups` overrides a group of the same name, except in a local run.
             #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
             nodegroups: Map,
 

@@ -16,7 +16,7 @@ use saltern_states::StateSettings;
 use saltern_wire::crypto::Fingerprint;
 use saltern_wire::io::Address;
 use saltern_wire::mine::{ALLOW, ALLOW_KIND};
-use saltern_wire::target::{Budget, Target, TargetKind};
+use saltern_wire::target::{Budget, NodeGroups, Target, TargetError, TargetKind};
 use saltern_wire::{Map, MinionId, Value};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -125,17 +125,21 @@ impl MineFunction {
 
         let kind = match kind {
             None | Some(Value::Null) => TargetKind::Glob,
-            Some(named) => named.as_str().and_then(TargetKind::from_name).ok_or_else(|| {
-                format!("invalid {ALLOW_KIND} {named}; use glob, pcre, list, grain or compound")
-            })?,
+            Some(named) => TargetKind::parse(named.as_str().unwrap_or(&named.to_string()))
+                .map_err(|error| format!("invalid {ALLOW_KIND}: {error}"))?,
         };
 
         let Value::String(expression) = expression else {
             return Err(format!("{ALLOW} must be a target such as 'web-*', not {expression}"));
         };
 
-        let readers = Target { kind, expression };
-        readers.stored_matcher(&mut Budget::full()).map_err(|error| format!("{ALLOW}: {error}"))?;
+        let readers = Target::new(kind, expression);
+
+        // Only the masters know the node groups. They check the target again.
+        match readers.stored_matcher(&NodeGroups::default(), &mut Budget::full()) {
+            Ok(_) | Err(TargetError::UnknownNodeGroup { .. }) => {}
+            Err(error) => return Err(format!("{ALLOW}: {error}")),
+        }
         Ok(Some(readers))
     }
 }

@@ -4,6 +4,7 @@ use super::keys::MinionKeys;
 use super::salt;
 use saltern_states::StateSettings;
 use saltern_wire::Value;
+use saltern_wire::target::NodeGroups;
 use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
@@ -33,6 +34,9 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
                 .into(),
         ));
     }
+
+    let nodegroups = NodeGroups::from(keys.nodegroups.clone().unwrap_or_default());
+    nodegroups.check().map_err(|error| ("nodegroups", error.to_string()))?;
 
     // These keys reach the state engine as Salt options, under their own names.
     let options = [

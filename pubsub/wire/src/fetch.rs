@@ -11,11 +11,13 @@ use crate::Value;
 use crate::catalog;
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
+use crate::target::NodeGroups;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The revision (git commit id) to use for each environment.
+/// The revision (git commit id) to use for each environment, and the node groups that the top files
+/// of those revisions are read with.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Revisions {
     /// The revision of each environment of the state tree.
@@ -24,6 +26,9 @@ pub struct Revisions {
     /// The revision of each environment of the pillar tree.
     #[serde(default)]
     pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The cluster's node groups, for the state tree. Pillar is rendered with the current groups.
+    #[serde(default, skip_serializing_if = "NodeGroups::is_empty")]
+    pub nodegroups: NodeGroups,
 }
 
 impl Revisions {

@@ -67,8 +67,8 @@ fn parse_readers(map: &Map) -> Option<Target> {
         Some(expression) => expression.as_str().unwrap_or_default().to_owned(),
     };
 
-    let no_minions = Target { kind: TargetKind::List, expression: String::new() };
-    Some(kind.map_or(no_minions, |kind| Target { kind, expression }))
+    let no_minions = Target::new(TargetKind::List, String::new());
+    Some(kind.map_or(no_minions, |kind| Target::new(kind, expression)))
 }
 
 /// A version number that orders the mine reports of one minion. A report never replaces one with a
@@ -130,8 +130,7 @@ mod tests {
 
     #[test]
     fn a_restricted_value_round_trips_and_malformed_readers_match_no_minion() {
-        let readers =
-            Target { kind: TargetKind::Compound, expression: "G@role:web or db-1".into() };
+        let readers = Target::new(TargetKind::Compound, "G@role:web or db-1");
         let value = json!({ "a": [1] });
         assert_eq!(
             unwrap_restricted(restrict(value.clone(), &readers)),
@@ -152,7 +151,7 @@ mod tests {
         for malformed in [json!({ ALLOW: "web-*", ALLOW_KIND: "pillar" }), json!({ ALLOW: 5 })] {
             let readers = unwrap_with(malformed.clone()).1.expect("readers are limited");
             assert!(
-                readers.matcher(&mut crate::target::Budget::full()).is_err(),
+                readers.matcher(&Default::default(), &mut crate::target::Budget::full()).is_err(),
                 "{malformed}: {readers:?}"
             );
         }

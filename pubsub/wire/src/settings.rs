@@ -4,6 +4,7 @@
 //! paragraph begins with "A change", and says when a new value takes effect.
 
 use crate::profile::{Profile, ProfileChoice};
+use crate::target::NodeGroups;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -227,6 +228,14 @@ pub struct Settings {
     ///
     /// A change applies to uploads that begin afterwards.
     pub file_recv_bytes_max: u64,
+
+    /// Named targets, for `-N`, `N@` and top files. Each value is a compound target, a list of its
+    /// words, or a list of minion ids. Every minion and every viewer can read them.
+    ///
+    /// A change applies to jobs that are submitted afterwards, and immediately to pillar and to the
+    /// mine.
+    #[schemars(with = "crate::Map")]
+    pub nodegroups: NodeGroups,
 }
 
 impl Default for Settings {
@@ -263,6 +272,7 @@ impl Default for Settings {
             drills_allowed: false,
             drill_canary: 0,
             file_recv_bytes_max: 0,
+            nodegroups: NodeGroups::default(),
         }
     }
 }
@@ -332,9 +342,17 @@ impl Settings {
     /// Checks a value that an operator has chosen, before it is proposed to the cluster.
     ///
     /// Fails with `Value` if `name` is a numeric setting and `value` is not an integer in its
-    /// range. [`Self::with`] does not check this, because the state machine calls it, and must
+    /// range, or if a node group is invalid. [`Self::with`] does not check this, because the state machine calls it, and must
     /// apply an existing log entry in the same way even if a later version changes a range.
     pub fn check_range(name: &str, value: &crate::Value) -> Result<(), SettingError> {
+        if let ("nodegroups", Some(groups)) = (name, value.as_object()) {
+            return NodeGroups::from(groups.clone()).check().map_err(|error| SettingError::Value {
+                name: name.into(),
+                value: "{…}".into(),
+                cause: error.to_string(),
+            });
+        }
+
         let Some(range) = Self::range(name) else { return Ok(()) };
         if value.as_u64().is_some_and(|number| range.contains(&number)) {
             return Ok(());

@@ -264,7 +264,7 @@ fn fuzz_to_master() {
 
     let value = Some(serde_json::json!(["10.0.0.1"]));
     let report = MineReport { function: "network.ip_addrs".into(), value, stamp };
-    let target = Target { kind: TargetKind::Grain, expression: "os:Debian".into() };
+    let target = Target::new(TargetKind::Grain, "os:Debian");
     for (name, call) in [
         ("accept", Call::Accept(vec![jid()])),
         ("return", Call::Return(parts)),
@@ -376,14 +376,15 @@ fn fuzz_target() {
     fuzz!("target", Limits::TARGET, |bytes: &[u8]| {
         let Some((kind, expression)) = bytes.split_first() else { return Verdict::from(false) };
         let kind = kinds[usize::from(*kind) % kinds.len()];
-        let target = Target { kind, expression: String::from_utf8_lossy(expression).into_owned() };
+        let target = Target::new(kind, String::from_utf8_lossy(expression).into_owned());
 
         // A compiled target must not hold more memory than it was charged for.
         let mut budget = Budget::full();
         let mut compiled = None;
-        let retained_bytes =
-            allocation_counter::measure(|| compiled = Some(target.job_matcher(&mut budget)))
-                .bytes_current;
+        let retained_bytes = allocation_counter::measure(|| {
+            compiled = Some(target.job_matcher(&Default::default(), &mut budget))
+        })
+        .bytes_current;
         let accepted = match compiled.expect("it ran") {
             Ok(matcher) => {
                 assert!(
@@ -403,7 +404,7 @@ fn fuzz_target() {
 
         // Without regular expressions, the steps must be linear in the length of the input.
         let has_regex = kind == TargetKind::Regex
-            || ["E@", "J@"].iter().any(|word| target.expression.contains(word));
+            || (kind == TargetKind::Compound && target.expression.contains(['E', 'J', 'P']));
         assert!(
             has_regex || budget.steps() <= 1_000 + 1_000 * bytes.len() as u64,
             "{} steps",

@@ -11,6 +11,7 @@ use saltern_wire::crypto::threshold::Custody;
 use saltern_wire::crypto::{PublicKey, Signed};
 use saltern_wire::master::{MasterList, MasterState};
 use saltern_wire::settings::Settings;
+use saltern_wire::target::NodeGroups;
 use saltern_wire::{ClusterId, LogIndex, LogicalTime, MasterId, Ordinal, RequestId};
 
 /// The cluster's certificate authority.
@@ -78,6 +79,11 @@ impl Tables {
     /// Returns the current cluster settings.
     pub fn settings(&self) -> Settings {
         self.live().index.settings.clone()
+    }
+
+    /// Returns the cluster's node groups.
+    pub fn nodegroups(&self) -> NodeGroups {
+        self.live().index.settings.nodegroups.clone()
     }
 
     /// Returns the cluster's id, or `None` before the cluster is bootstrapped.

@@ -18,14 +18,18 @@ impl Tables {
         self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
     }
 
-    /// Returns the current git commit of every file and pillar environment.
+    /// Returns the current git commit of every file and pillar environment, and the node groups.
     pub fn revisions(&self) -> Revisions {
         let live = self.live();
         let commits_of = |tree: TreeKind| {
             let rows = live.index.environments.values().filter(|row| row.tree == tree);
             rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
         };
-        Revisions { files: commits_of(TreeKind::Files), pillar: commits_of(TreeKind::Pillar) }
+        Revisions {
+            files: commits_of(TreeKind::Files),
+            pillar: commits_of(TreeKind::Pillar),
+            nodegroups: live.index.settings.nodegroups.clone(),
+        }
     }
 
     /// Returns the git commits of files and pillar that open jobs refer to.

@@ -10,7 +10,7 @@ use crate::tables::Tables;
 use roaring::RoaringBitmap;
 use saltern_wire::access::ReadScope;
 use saltern_wire::mine::MineEntry;
-use saltern_wire::target::{Budget, Matcher, OverBudget, Target, TargetError};
+use saltern_wire::target::{Budget, Matcher, NodeGroups, OverBudget, Target, TargetError};
 use saltern_wire::{Map, MinionId};
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub enum SelectError {
     Target(#[from] TargetError),
     #[error(
         "the target is too expensive to match: it needs {over}, mostly for the grains of minion \
-         {minion}; use simpler patterns, or exclude that minion with -C 'not {minion} and (…)'"
+         {minion}; use simpler patterns, or exclude that minion with -C 'not {minion} and ( … )'"
     )]
     /// The matching budget ran out, and most of it was spent on the grains of one minion.
     Grains {
@@ -148,8 +148,12 @@ impl Tables {
         reader: Option<MineReader<'_>>,
         bytes_max: usize,
     ) -> Result<Vec<MineEntry>, SelectError> {
-        let mut check =
-            reader.map(|reader| ReadCheck { reader, verdicts: BTreeMap::new(), costliest: None });
+        let mut check = reader.map(|reader| ReadCheck {
+            reader,
+            groups: self.nodegroups(),
+            verdicts: BTreeMap::new(),
+            costliest: None,
+        });
         let mut gathered = Vec::new();
         let mut bytes = 0;
 
@@ -192,6 +196,7 @@ fn response_bytes(entry: &MineEntry) -> usize {
 /// values.
 struct ReadCheck<'a> {
     reader: MineReader<'a>,
+    groups: NodeGroups,
     /// The verdicts so far, by digest of the target. A fleet usually shares one `allow_tgt`, which
     /// is then compiled once.
     verdicts: BTreeMap<[u8; 32], bool>,
@@ -201,7 +206,8 @@ struct ReadCheck<'a> {
 
 impl ReadCheck<'_> {
     /// Returns whether the requesting minion matches `readers`, which is the `allow_tgt` of
-    /// `owner`. A malformed target matches no minion.
+    /// `owner`. A target that has become invalid, for example because its node group was deleted,
+    /// allows no minion to read. An error would let one owner block the values of all others.
     fn allows(&mut self, owner: &MinionId, readers: &Target) -> Result<bool, SelectError> {
         let mut hasher = blake3::Hasher::new();
         hasher
@@ -215,7 +221,7 @@ impl ReadCheck<'_> {
 
         let MineReader { minion, grains, budget } = &mut self.reader;
         let steps_before = budget.steps();
-        let verdict = match readers.stored_matcher(budget) {
+        let verdict = match readers.stored_matcher(&self.groups, budget) {
             Ok(matcher) => matcher.matches(minion, grains, budget),
             Err(TargetError::TooExpensive(over)) => Err(over),
             Err(_) => Ok(false),

@@ -228,7 +228,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         function: "test.ping".into(),
         arguments: Vec::new(),
         keywords: Map::new(),
-        target: Target { kind: TargetKind::Glob, expression: "*".into() },
+        target: Target::new(TargetKind::Glob, "*"),
         targets: ordinals.iter().copied().collect(),
         user: "ops".into(),
         opened,

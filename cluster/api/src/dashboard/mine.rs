@@ -45,6 +45,7 @@ pub async fn show(
         let target = if parameters.target.is_empty() { "*" } else { &parameters.target };
         let query = mine::MineQuery {
             kind: TargetKind::Glob,
+            delimiter: None,
             target: target.to_owned(),
             function: parameters.function.clone(),
         };

@@ -26,11 +26,16 @@ use std::sync::Arc;
 const NAMED_MINIONS_MAX: usize = 50;
 
 /// The kinds of target that the form offers, each with its form value and its label.
-const TARGET_KINDS: [(&str, &str, TargetKind); 5] = [
+const TARGET_KINDS: [(&str, &str, TargetKind); 10] = [
     ("glob", "Minion id glob: web-*", TargetKind::Glob),
     ("list", "Minion id list: web-1,web-2", TargetKind::List),
     ("grain", "Grain: os:Debian", TargetKind::Grain),
     ("regex", "Regular expression: web-[0-9]+", TargetKind::Regex),
+    ("grain_regex", "Grain with a regular expression: os:(Debian|Ubuntu)", TargetKind::GrainRegex),
+    ("pillar", "Pillar: role:web", TargetKind::Pillar),
+    ("pillar_regex", "Pillar with a regular expression: role:web.*", TargetKind::PillarRegex),
+    ("subnet", "Subnet: 10.0.0.0/8", TargetKind::Subnet),
+    ("nodegroup", "Node group: web", TargetKind::NodeGroup),
     ("compound", "Compound: G@os:Debian and web-*", TargetKind::Compound),
 ];
 
@@ -75,7 +80,7 @@ pub async fn show(
     // Resolve the target to ordinals, the numbers by which the tables identify accepted minions.
     // Then look up their ids.
     let kind = parse_target_kind(&parameters.kind)?;
-    let target = Target { kind, expression: parameters.target.clone() };
+    let target = Target::new(kind, parameters.target.clone());
     let (ordinals, _) = if is_filled_in {
         api.jobs.resolve(Some(&operator.actor()), &target).await?
     } else {
@@ -240,7 +245,7 @@ pub async fn submit(
     let request = ClientRequestId::new(form.field("request").parse::<RequestId>()?);
     let kind = parse_target_kind(form.field("kind"))?;
     let job = SubmitJobRequest {
-        target: Target { kind, expression: form.field("target").to_owned() },
+        target: Target::new(kind, form.field("target").to_owned()),
         function: form.field("function").trim().to_owned(),
         arguments: Vec::new(),
         keywords: Map::new(),

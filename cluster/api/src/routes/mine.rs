@@ -26,6 +26,9 @@ pub struct MineQuery {
     pub(crate) kind: TargetKind,
     /// The target expression that selects the minions.
     pub(crate) target: String,
+    /// The delimiter of a grain target. The default is a colon.
+    #[serde(default)]
+    pub(crate) delimiter: Option<String>,
     /// The name of the mine function.
     pub(crate) function: String,
 }
@@ -33,7 +36,7 @@ pub struct MineQuery {
 impl MineQuery {
     /// Returns the target that selects the minions whose mine data is requested.
     pub fn target(&self) -> Target {
-        Target { kind: self.kind, expression: self.target.clone() }
+        Target { delimiter: self.delimiter.clone(), ..Target::new(self.kind, &self.target) }
     }
 }
 
@@ -65,7 +68,7 @@ pub async fn list(
     // matching.
     let select = move || {
         let mut budget = Budget::full();
-        tables.select(&target.matcher(&mut budget)?, &scope, &mut budget)
+        tables.select(&target.matcher(&tables.nodegroups(), &mut budget)?, &scope, &mut budget)
     };
 
     // Match the target before the read below, because that read may block the applying of log

@@ -22,7 +22,6 @@ pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
         ("renderer", json!(keys.renderer)),
         ("jinja_sls_env", json!(keys.jinja_sls_env)),
         ("allow_undefined", json!(keys.allow_undefined)),
-        ("nodegroups", json!(keys.nodegroups)),
     ];
 
     // Drop options that have their default value, so that spelling out a default does not change

@@ -64,9 +64,10 @@ pub(super) async fn check_readers(
         return Ok(());
     }
 
+    let groups = shared.replica.tables().nodegroups();
     let check = move |budget: &mut Budget| {
         for (readers, function) in restrictions {
-            if let Err(error) = readers.stored_matcher(budget) {
+            if let Err(error) = readers.stored_matcher(&groups, budget) {
                 return Err(CallError::Invalid(format!(
                     "invalid {ALLOW} of mine function {function}: {error}; correct that target in \
                      the function's mine configuration"
@@ -86,7 +87,11 @@ fn read(
     function: &str,
     budget: &mut Budget,
 ) -> Result<Vec<MineEntry>, SelectError> {
-    let owners = tables.select(&target.matcher(budget)?, &ReadScope::default(), budget)?;
+    let owners = tables.select(
+        &target.matcher(&tables.nodegroups(), budget)?,
+        &ReadScope::default(),
+        budget,
+    )?;
     let grains = tables.grains(minion)?;
     let reader = MineReader { minion, grains: &grains, budget };
     tables.gather_mine(&owners, function, Some(reader), REPLY_BYTES_MAX)

@@ -223,7 +223,7 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
     }
 
     Ok(SubmitJobRequest {
-        target: Target { kind: TargetKind::List, expression: caller.minion.to_string() },
+        target: Target::new(TargetKind::List, caller.minion.to_string()),
         function: function.into(),
         arguments: names.into_iter().map(Into::into).collect(),
         keywords: Map::from_iter([

@@ -20,7 +20,7 @@ use saltern_wire::MinionId;
 use saltern_wire::access::{Actor, Grant, ReadScope};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::function::Invocation;
-use saltern_wire::target::{Budget, Matcher, Target, TargetError};
+use saltern_wire::target::{Budget, Matcher, NodeGroups, Target, TargetError};
 use std::sync::Arc;
 
 /// The ordinals of the minions that a target matches, and the ids that the target lists but that
@@ -31,6 +31,8 @@ type Resolved = (RoaringBitmap, Vec<MinionId>);
 struct ResolveRequest {
     tables: Arc<Tables>,
     target: Target,
+    /// The node groups at the time of the submission.
+    groups: NodeGroups,
     caller: String,
     grant: Grant,
     /// The minions whose data the caller may read.
@@ -116,21 +118,31 @@ impl ResolveRequest {
         };
 
         let caller = actor.map(|actor| actor.name.clone()).unwrap_or_default();
-        Self { tables: Arc::clone(tables), target: target.clone(), caller, grant, scope }
+        Self {
+            tables: Arc::clone(tables),
+            target: target.clone(),
+            groups: tables.nodegroups(),
+            caller,
+            grant,
+            scope,
+        }
     }
 
     /// Resolves a target that needs only minion ids and fits the small budget for inline work.
     /// Returns `None` for any other target, including an invalid one.
     fn resolve_quickly(&self) -> Option<Resolved> {
         let mut budget = Budget::quick();
-        let matcher =
-            self.target.matcher(&mut budget).ok().filter(|matcher| !matcher.needs_grains())?;
+        let matcher = self
+            .target
+            .matcher(&self.groups, &mut budget)
+            .ok()
+            .filter(|matcher| !matcher.needs_grains())?;
         self.select(&matcher, &mut budget).ok()
     }
 
     fn resolve_without_pillar(&self) -> Result<Resolved, SelectError> {
         let mut budget = Budget::full();
-        let matcher = self.target.matcher(&mut budget)?;
+        let matcher = self.target.matcher(&self.groups, &mut budget)?;
         self.select(&matcher, &mut budget)
     }
 
@@ -179,7 +191,7 @@ impl ResolveRequest {
         let mut budget = Budget::full();
         let matcher = self
             .target
-            .job_matcher(&mut budget)
+            .job_matcher(&self.groups, &mut budget)
             .map_err(|error| selection_api_error(error.into()))?;
         let unmatched = self.unmatched(&matcher, &mut budget).map_err(selection_api_error)?;
         Ok((matcher, unmatched, budget))

@@ -19,9 +19,9 @@ async fn with_password() -> Fixture {
 
 /// Returns how many minions the compound target `expression` matches.
 async fn count_matches(fixture: &Fixture, expression: &str) -> Result<u64, ApiError> {
-    let target = Target { kind: TargetKind::Compound, expression: expression.into() };
+    let target = Target::new(TargetKind::Compound, expression);
     let mut budget = Budget::default();
-    let matcher = target.job_matcher(&mut budget).unwrap();
+    let matcher = target.job_matcher(&Default::default(), &mut budget).unwrap();
 
     let scope = ReadScope::default();
     let workers = FairWorkers::new(None);

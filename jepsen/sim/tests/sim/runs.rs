@@ -39,6 +39,7 @@ fn a_run_that_mixes_revisions_is_noticed() {
     let job_revisions = Revisions {
         files: first_revision(TreeKind::Files).into(),
         pillar: first_revision(TreeKind::Pillar).into(),
+        ..Revisions::default()
     };
     let check_run = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");

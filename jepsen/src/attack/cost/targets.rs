@@ -48,7 +48,9 @@ pub(super) async fn send(attack: &CostAttack<'_>) -> anyhow::Result<()> {
     // matches. `E@` and `J@` are regular expressions on the minion id and the pillar.
     // `repeated_target` joins copies of a term into one compound target.
     let slow_term = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
-    let largest = largest_target(LARGE_TERM, |target| target.matcher(&mut Budget::full()).is_ok());
+    let largest = largest_target(LARGE_TERM, |target| {
+        target.matcher(&Default::default(), &mut Budget::full()).is_ok()
+    });
     for (description, target, expected) in [
         ("the slowest target", repeated_target(&slow_term, 1), Accepted),
         ("twice the slowest target", repeated_target(&slow_term, 2), Refused),
@@ -121,8 +123,9 @@ async fn send_target(
 /// Stores expensive targets as the `allow_tgt` of mine values. Then reads the mine, which makes the
 /// master compile and match the stored targets.
 async fn send_allow_tgt(attack: &CostAttack<'_>, slow_term: &str) -> anyhow::Result<()> {
-    let largest =
-        largest_target(LARGE_TERM, |target| target.stored_matcher(&mut Budget::full()).is_ok());
+    let largest = largest_target(LARGE_TERM, |target| {
+        target.stored_matcher(&Default::default(), &mut Budget::full()).is_ok()
+    });
 
     // Each case has a description, the target, and the verdicts for storing and for reading.
     let cases = [
@@ -262,10 +265,7 @@ async fn send_grants(attack: &CostAttack<'_>) -> anyhow::Result<()> {
 
 /// Returns a compound target that joins `count` copies of `term` and one existing minion with `or`.
 fn repeated_target(term: &str, count: usize) -> Target {
-    Target {
-        kind: TargetKind::Compound,
-        expression: format!("{term} or ").repeat(count) + "minion-1",
-    }
+    Target::new(TargetKind::Compound, format!("{term} or ").repeat(count) + "minion-1")
 }
 
 /// Returns the compound target with the most copies of `term` that `is_accepted` allows.

@@ -67,7 +67,7 @@ pub(super) fn job_request(
 ) -> SubmitJobRequest {
     let expression = minions.iter().cloned().collect::<Vec<_>>().join(",");
     SubmitJobRequest {
-        target: Target { kind: TargetKind::List, expression },
+        target: Target::new(TargetKind::List, expression),
         function: function.into(),
         arguments: vec![Value::String(argument)],
         keywords: Map::new(),

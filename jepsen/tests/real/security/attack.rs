@@ -57,7 +57,7 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
     let testbed =
         Testbed::new(&test_cluster.cluster.fleet, test_cluster.cluster.ca_fingerprint.parse()?);
     let rogues = enrol_rogues(&mut test_cluster, &testbed, 1).await?;
-    let by_id = |id: &str| Target { kind: TargetKind::Grain, expression: format!("id:{id}") };
+    let by_id = |id: &str| Target::new(TargetKind::Grain, format!("id:{id}"));
     let report = |function: &str, value| MineReport {
         function: function.into(),
         value: Some(value),

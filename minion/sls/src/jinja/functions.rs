@@ -131,6 +131,7 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         ("match", "grain" | "grain_pcre" | "pillar" | "pillar_pcre") => matches,
         ("match", "filter_by") => match_filter_by,
         ("match", "ifelse") => match_ifelse,
+        ("match", "search_by") => match_search_by,
         ("network", "ip_in_subnet") => ip_in_subnet,
         ("network", "calc_net") => calc_net,
         // Digests, randomness, the time and logging.
@@ -632,10 +633,32 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         arguments.text_or(if has_path { KEYWORD_ONLY } else { 1 }, "minion_id", &matcher.id);
     let target: Vec<String> =
         items(&arguments.required(0, "tgt")?).iter().map(python_str).collect();
+
+    // A list holds either the words of a compound target or minion ids.
+    let separator = if scope.short_name() == "compound" { " " } else { "," };
     matcher
-        .matches(scope.short_name(), &target.join(","), &arguments.delimiter(1))
+        .matches(scope.short_name(), &target.join(separator), &arguments.delimiter(1))
         .map(Value::from)
-        .map_err(template_error)
+        .map_err(|error| template_error(error.to_string()))
+}
+
+/// Implements `match.search_by`. Returns the keys of `lookup`, once for each of their targets that
+/// matches the minion, or `None` if no target matches.
+fn match_search_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let mut matcher = scope.renderer.matcher();
+    let kind = arguments.text_or(1, "tgt_type", "compound");
+    matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
+
+    let mut keys = Vec::new();
+    for (key, targets) in pairs(&require_map(arguments.required(0, "lookup")?)?) {
+        for target in items(&targets) {
+            let matched = matcher.matches(&kind, &python_str(&target), ":");
+            if matched.map_err(|error| template_error(error.to_string()))? {
+                keys.push(key.clone());
+            }
+        }
+    }
+    Ok(if keys.is_empty() { Value::from(()) } else { list_of(keys) })
 }
 
 /// Implements `match.filter_by`. Returns the value of the first target in `lookup` that matches the
@@ -692,7 +715,8 @@ fn first_match(
     let merge_lists = arguments.flag(positions[3], "merge_lists", false);
 
     for (target, value) in pairs(lookup) {
-        if matcher.matches(&kind, &python_str(&target), ":").map_err(template_error)? {
+        let matched = matcher.matches(&kind, &python_str(&target), ":");
+        if matched.map_err(|error| template_error(error.to_string()))? {
             let Some(over) = over else { return Ok(Some(value)) };
             return Ok(Some(merge_in_place(&value, &require_map(over)?, merge_lists)));
         }

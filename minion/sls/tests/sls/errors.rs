@@ -124,12 +124,13 @@ fn an_invalid_top_file_is_rejected() {
         ("base: [a]", "an environment in a top file must be a mapping from targets"),
         (
             "base:\n  'a and': [a]",
-            "top.sls:2: invalid target 'a and' in the top file: `and`, `or` or `not` is missing \
-             its operand",
+            "top.sls:2: invalid target 'a and' in the top file: the target is incomplete",
         ),
-        ("base: {'( a': [a]}", "a bracket is not closed"),
-        ("base: {'N@loop': [a]}", "node groups exceed the nesting limit"),
-        ("base: {x: [match: range]}", "the matcher 'range' is not supported"),
+        ("base: {'( a': [a]}", "is not closed"),
+        ("base: {'N@loop': [a]}", "the node groups loop -> loop refer to each other"),
+        ("base: {x: [match: nodegroup]}", "unknown node group \"x\""),
+        ("base: {'a, b': [match: list]}", "ids that are separated by commas, without spaces"),
+        ("base: {x: [match: range]}", "the target type \"range\" is not supported; use glob, pcre"),
     ] {
         assert_compile_error(&[("top.sls", top)], &[expected]);
     }

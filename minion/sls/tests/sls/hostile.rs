@@ -179,6 +179,25 @@ fn a_grain_target_of_ifelse_that_selects_an_include_is_reported_as_an_exposure()
     assert_eq!(exposures, ["a.sls:2: 'G@role:db' decides who gets which include"]);
 }
 
+#[test]
+fn a_match_function_that_reads_grains_to_select_an_include_is_reported_as_an_exposure() {
+    for (call, expected) in [
+        ("salt['match.grain']('role:db')", Some("role:db")),
+        ("salt['match.compound']('not G%@role%db')", Some("not G%@role%db")),
+        ("salt.match.filter_by({'S@10.0.0.0/8': 'b'})", Some("S@10.0.0.0/8")),
+        ("salt['match.filter_by'](roles)", Some("match.filter_by")),
+        ("salt['match.compound']('db* and ' ~ more)", Some("match.compound")),
+        ("salt['match.grain']('labels:role:db')", None),
+        ("salt['match.filter_by']({'db*': 'b'})", None),
+        ("salt['match.glob']('db*')", None),
+    ] {
+        let text = format!("include:\n  - {{{{ {call} }}}}");
+        let exposures = pillar::find_exposures(&super::renderer(&[("a.sls", &text)]));
+        let exposures = exposures.expect("it renders");
+        assert_eq!(exposures.first().map(|exposure| exposure.target.as_str()), expected, "{call}");
+    }
+}
+
 /// Checks that a minion cannot have the master decrypt a PGP message by sending it in a grain.
 ///
 /// `<own>` and `<loot>` stand for PGP messages, and the test's decryption turns their text into

@@ -106,8 +106,8 @@ fn a_target_is_undecided_where_a_mask_hides_the_answer() {
         ("I@env:* and I@tags:eu and not I@by:test:1", Some(true)),
         ("I@env:production and I@role:web", Some(false)),
     ] {
-        let matcher = Target { kind: TargetKind::Compound, expression: expression.into() }
-            .job_matcher(&mut Budget::full())
+        let matcher = Target::new(TargetKind::Compound, expression)
+            .job_matcher(&Default::default(), &mut Budget::full())
             .expect(expression);
         let id = MinionId::new("db-1").expect("an id");
         assert_eq!(

@@ -114,6 +114,14 @@ fn combinations_count_towards_the_limit_on_steps() {
 }
 
 #[test]
+fn search_by_returns_the_keys_of_the_matching_targets() {
+    let source = "{{ salt['match.search_by']({'a': ['db*', 'web*'], 'b': ['db*']}) }} \
+                  {{ salt['match.search_by']({'b': ['db*']}) }}";
+    let rendered = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED);
+    assert_eq!(rendered.as_deref(), Ok("['a'] None"));
+}
+
+#[test]
 fn ifelse_returns_the_value_of_the_first_matching_target() {
     let source = "{{ ifelse('db*', 1, 'web*', 2, 3) }} {{ ifelse('db*', 1, 2, minion_id='db-1') }}";
     assert_eq!(renderer(&[]).render_text(BASE, source, &Value::UNDEFINED).as_deref(), Ok("2 1"));

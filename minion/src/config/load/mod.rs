@@ -514,6 +514,9 @@ mod tests {
         );
 
         let text = load_yaml(&yaml("planet"), &[]).expect_err("no such kind").to_string();
-        assert!(text.contains("addr: invalid allow_tgt_type \"planet\"; use glob"), "{text}");
+        assert!(
+            text.contains("addr: invalid allow_tgt_type: the target type \"planet\""),
+            "{text}"
+        );
     }
 }

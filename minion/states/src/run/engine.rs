@@ -290,6 +290,18 @@ impl RunContext {
         Some(result)
     }
 
+    /// Adds the node groups of the job's revisions to the option `nodegroups`.
+    ///
+    /// If the revisions cannot be fetched, neither can the pillar, so the run fails there.
+    fn add_cluster_nodegroups(&self) {
+        let Some(Ok(revisions)) = self.remote.as_ref().map(|remote| remote.revisions()) else {
+            return;
+        };
+        let mut groups = self.option("nodegroups").as_object().cloned().unwrap_or_default();
+        groups.extend(revisions.nodegroups.definitions().clone());
+        self.options.borrow_mut().insert("nodegroups".into(), groups.into());
+    }
+
     /// Returns the renderer of the state tree. On first use, this fetches the pillar from a master
     /// or renders it locally.
     ///
@@ -299,6 +311,7 @@ impl RunContext {
             return Ok(renderer.clone());
         }
 
+        self.add_cluster_nodegroups();
         let files = self.files();
         let keep_key_order = false;
         let [grains, pillar, options] = [

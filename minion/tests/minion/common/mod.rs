@@ -264,7 +264,7 @@ impl FakeCluster {
             function: function.into(),
             arguments,
             keywords: Map::new(),
-            target: Target { kind: TargetKind::Glob, expression: "*".into() },
+            target: Target::new(TargetKind::Glob, "*"),
             targets: RoaringBitmap::from_iter([ORDINAL.0]),
             user: "root".into(),
             opened,

@@ -481,7 +481,7 @@ mod tests {
             function: "saltutil.find_job".into(),
             arguments: vec!["20261123000523274339".into()],
             keywords: Map::new(),
-            target: Target { kind: TargetKind::List, expression: "web-a,web-b".into() },
+            target: Target::new(TargetKind::List, "web-a,web-b"),
             user: "root".into(),
             opened: LogicalTime::from_unix_micros(1_795_392_328_429_535),
             state: JobState::Open,

@@ -187,7 +187,7 @@ pub async fn find_unmatched_ids(
     let unmatched_ids =
         |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
             let mut budget = Budget::full();
-            Ok(target.job_matcher(&mut budget)?.unmatched(is_accepted, &mut budget)?)
+            Ok(target.precheck(&mut budget)?.unmatched(is_accepted, &mut budget)?)
         };
     let invalid = |error: TargetError| CliError::Usage(error.to_string());
 

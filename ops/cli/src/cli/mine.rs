@@ -1,10 +1,9 @@
 //! `saltern mine get`: shows the values that minions have published to the mine.
 
-use super::target::{TargetOptions, kind_name};
+use super::target::{TargetOptions, mine_query};
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
 use crate::output::table::Table;
 use crate::output::{Printable, document, nested};
-use saltern_client::query;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{Map, Value};
 
@@ -34,9 +33,7 @@ pub enum MineCommand {
 pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliError> {
     let MineCommand::Get { expression, function, target } = command;
     let target = target.target(expression)?;
-    let kind = kind_name(target.kind);
-    let parameters =
-        query(&[("kind", &kind), ("target", &target.expression), ("function", &function)]);
+    let parameters = mine_query(&target, &function);
     let response = session.client.get("/v1/mine", &parameters).await?;
     let entries: Vec<MineEntry> = session.unwrap_response(response)?;
 

@@ -10,6 +10,7 @@ use super::form::{Outputter, SaltFormat};
 use super::{CommonOptions, UnsupportedFlag};
 use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
+use crate::cli::target::TargetOptions;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
 use saltern_wire::api::{
     ApiErrorCode, MissingMinion, Presence, ReturnView, SubmitJobRequest, SubmittedJob,
@@ -17,7 +18,6 @@ use saltern_wire::api::{
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
-use saltern_wire::target::{Budget, Target, TargetKind};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use serde_json::json;
@@ -27,8 +27,8 @@ use std::time::Duration;
 /// The flags of `salt` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
-        flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
-        instead: "target minions with a glob, or with -E, -L, -G, -I, -J or -C",
+        flags: &["-R", "--range"],
+        instead: "range servers are not supported; use a node group (-N) or a list (-L)",
     },
     UnsupportedFlag {
         flags: &["-H", "--hosts", "--ssh", "--roster"],
@@ -97,25 +97,8 @@ pub struct Arguments {
     function: String,
     /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
-    /// TARGET is a regular expression that matches minion ids
-    #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
-    regex: bool,
-    /// TARGET is a list of ids, separated by commas or spaces
-    #[arg(short = 'L', long = "list", group = "kind", help_heading = "Target Options")]
-    list: bool,
-    /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
-    #[arg(short = 'G', long = "grain", group = "kind", help_heading = "Target Options")]
-    grain: bool,
-    /// TARGET is a compound expression, for example 'G@os:Debian and not db-*'. It combines globs
-    /// and G@, E@, L@, I@ and J@ terms with and, or, not and parentheses
-    #[arg(short = 'C', long = "compound", group = "kind", help_heading = "Target Options")]
-    compound: bool,
-    /// TARGET is KEY:GLOB and matches a pillar value, for example role:web
-    #[arg(short = 'I', long = "pillar", group = "kind", help_heading = "Target Options")]
-    pillar: bool,
-    /// TARGET is KEY:REGEX and matches a pillar value with a regular expression
-    #[arg(short = 'J', long = "pillar-pcre", group = "kind", help_heading = "Target Options")]
-    pillar_regex: bool,
+    #[command(flatten)]
+    target: TargetOptions,
     /// Stop waiting after this many seconds without a return, unless a minion is still running the
     /// job
     #[arg(
@@ -170,44 +153,6 @@ impl AsRef<CommonOptions> for Arguments {
 }
 
 impl Arguments {
-    /// Builds the target from the expression and the target options. Fails with `Usage` if it is
-    /// invalid.
-    fn target(&self) -> Result<Target, CliError> {
-        let kind = if self.pillar {
-            TargetKind::Pillar
-        } else if self.pillar_regex {
-            TargetKind::PillarRegex
-        } else if self.regex {
-            TargetKind::Regex
-        } else if self.list {
-            TargetKind::List
-        } else if self.grain {
-            TargetKind::Grain
-        } else if self.compound {
-            TargetKind::Compound
-        } else {
-            TargetKind::Glob
-        };
-
-        // Salt also allows spaces between the ids of a list. The API expects commas.
-        let names = || {
-            self.expression
-                .split([',', ' '])
-                .filter(|name| !name.is_empty())
-                .collect::<Vec<_>>()
-                .join(",")
-        };
-
-        let expression = if kind == TargetKind::List { names() } else { self.expression.clone() };
-        let target = Target { kind, expression };
-
-        // Compile the target only to validate it.
-        match target.job_matcher(&mut Budget::full()) {
-            Ok(_) => Ok(target),
-            Err(error) => Err(CliError::Usage(error.to_string())),
-        }
-    }
-
     /// Builds the request body that submits the job. Fails if the target or `--batch-wait` is
     /// invalid.
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
@@ -220,7 +165,7 @@ impl Arguments {
         let wait_ms = cast::millis(wait);
 
         Ok(SubmitJobRequest {
-            target: self.target()?,
+            target: self.target.target(self.expression.clone())?,
             function: self.function.clone(),
             arguments: Vec::new(),
             keywords: Map::new(),

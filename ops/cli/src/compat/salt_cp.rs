@@ -70,6 +70,15 @@ pub struct Arguments {
     /// TARGET is GRAIN:GLOB and matches a grain, for example os:Debian
     #[arg(short = 'G', long, group = "kind", help_heading = "Target Options")]
     grain: bool,
+    /// TARGET is GRAIN:REGEX and matches a grain with a regular expression
+    #[arg(short = 'P', long = "grain-pcre", group = "kind", help_heading = "Target Options")]
+    grain_regex: bool,
+    /// TARGET is the name of a node group
+    #[arg(short = 'N', long, group = "kind", help_heading = "Target Options")]
+    nodegroup: bool,
+    /// The text that separates the keys and the pattern of a grain target [default: a colon]
+    #[arg(long, value_name = "TEXT", help_heading = "Target Options")]
+    delimiter: Option<String>,
     /// Preserve the file modes of the sources
     #[arg(short = 'C', long)]
     chunked: bool,
@@ -210,13 +219,15 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         (arguments.regex, TargetKind::Regex),
         (arguments.list, TargetKind::List),
         (arguments.grain, TargetKind::Grain),
+        (arguments.grain_regex, TargetKind::GrainRegex),
+        (arguments.nodegroup, TargetKind::NodeGroup),
     ];
-    let kind = kinds
-        .into_iter()
-        .find_map(|(chosen, kind)| chosen.then_some(kind))
-        .unwrap_or(TargetKind::Glob);
+    let mut target = crate::cli::target::build(
+        &kinds,
+        arguments.expression.clone(),
+        arguments.delimiter.clone(),
+    )?;
 
-    let mut target = Target { kind, expression: arguments.expression.clone() };
     let mut results = BTreeMap::<MinionId, Value>::new();
     let mut code = 0;
     for keywords in CopyJobs::from_arguments(&arguments)?.keywords {
@@ -254,7 +265,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             break;
         }
 
-        target = Target { kind: TargetKind::List, expression: succeeded.join(",") };
+        target = Target::new(TargetKind::List, succeeded.join(","));
     }
 
     session.screen.write_data(&arguments.common.form().value(&json!(results)))?;

@@ -19,7 +19,7 @@ pub fn job(
     arguments: &[Value],
 ) -> SubmitJobRequest {
     SubmitJobRequest {
-        target: Target { kind, expression: expression.into() },
+        target: Target::new(kind, expression),
         function: function.into(),
         arguments: arguments.to_vec(),
         keywords: Map::new(),

@@ -156,7 +156,8 @@ fn the_options_of_a_minion_need_the_grant_for_any_command() {
 #[test]
 fn functions_that_test_pillar_values_against_a_pattern_reveal_secrets() {
     let expected = "
-        match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre pillar.filter_by
+        match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre
+        match.search_by pillar.filter_by
     ";
     assert!(with_flag(Flag::RevealsSecrets).is_superset(&names(expected)));
 }

@@ -4,25 +4,50 @@
 //! ```text
 //!   or   := and { "or" and }
 //!   and  := not { "and" not | "not" … }        "a not b" means "a and not b", as in Salt
-//!   not  := { "not" } term
-//!   term := "(" or ")" | glob | "G@" grain:glob | "E@" regex | "L@" id,id
-//!         | "I@" key:glob | "J@" key:regex
+//!   not  := [ "not" ] term
+//!   term := "(" or ")" | glob | "E@" regex | "L@" id,id | "S@" subnet | "N@" group
+//!         | ( "G" | "P" | "I" | "J" ) [ delimiter ] "@" key:pattern
 //! ```
 //!
-//! Words are separated by whitespace, but a parenthesis may also touch a word. An opening
-//! parenthesis at the start of a word is split off. So is a closing one at its end, unless the same
-//! word opened it. This makes `(E@web-(a|b) or db*)` parse as intended. Only parentheses cause
-//! recursion, which is limited to [`TARGET_DEPTH_MAX`] levels.
+//! Words are separated by whitespace. Salt reads a parenthesis that touches a word as part of a
+//! glob, and `not not` as a target that matches no minion. Both are errors here. Node groups are
+//! expanded before parsing. Only parentheses cause recursion, which is limited to
+//! [`TARGET_DEPTH_MAX`] levels.
 
-use super::{Compiler, Node, TargetError, truncate_for_message};
+use super::nodegroup::group_name;
+use super::{Compiler, DEFAULT_DELIMITER, Node, TargetError, TargetKind, truncate_for_message};
 use crate::limits::TARGET_DEPTH_MAX;
 use std::collections::BTreeSet;
 
 /// Parses a compound target into a tree of nodes. Fails on a syntax error or if the compiler's
 /// budget runs out.
 pub(super) fn parse(text: &str, compiler: Compiler<'_>) -> Result<Node, TargetError> {
-    let words = split_words(text);
-    compiler.budget.charge_memory(words.capacity() * size_of::<Word<'_>>())?;
+    parse_words(&split_words(text), compiler)
+}
+
+/// Parses the node group `name` into a tree of nodes. Fails if the group is unknown or invalid.
+pub(super) fn parse_nodegroup(name: &str, compiler: Compiler<'_>) -> Result<Node, TargetError> {
+    parse_words(&[Word { text: &format!("N@{name}"), position: 1 }], compiler)
+}
+
+fn parse_words(written: &[Word<'_>], mut compiler: Compiler<'_>) -> Result<Node, TargetError> {
+    compiler.budget.charge_memory(4 * size_of_val(written))?;
+
+    // Replace each node group with its words, which all get the position of the group's name.
+    let mut groups = Vec::new();
+    for name in written.iter().filter_map(|word| group_name(word.text)) {
+        groups.push(compiler.expand_nodegroup(name)?);
+    }
+    let mut groups = groups.iter();
+    let mut words = Vec::new();
+    for word in written {
+        match group_name(word.text).and_then(|_| groups.next()) {
+            Some(group) => {
+                words.extend(group.iter().map(|text| Word { text, position: word.position }))
+            }
+            None => words.push(*word),
+        }
+    }
 
     let mut parser = Parser { words: &words, at: 0, open: Vec::new(), compiler };
     let node = parser.parse_or()?;
@@ -51,43 +76,23 @@ impl Word<'_> {
     }
 }
 
-/// Splits a compound target into words at whitespace. Grouping parentheses become words of their
-/// own. Each word has its position in `text`, in characters counted from 1.
+/// Splits a compound target into words at whitespace.
 fn split_words(text: &str) -> Vec<Word<'_>> {
-    let mut tokens = Vec::new();
+    let mut words = Vec::new();
     let mut position = 1;
     for piece in text.split_inclusive(char::is_whitespace) {
-        let mut word = piece.trim_end();
-        let mut at = position;
-
-        // Split off the opening parentheses at the start.
-        while let Some(rest) = word.strip_prefix('(') {
-            tokens.push(Word { text: "(", position: at });
-            word = rest;
-            at += 1;
+        let text = piece.trim_end();
+        if !text.is_empty() {
+            words.push(Word { text, position });
         }
-
-        let body = &word[..len_without_group_closers(word)];
-        if !body.is_empty() {
-            tokens.push(Word { text: body, position: at });
-        }
-
-        // Each remaining character is a closing parenthesis that ends a group.
-        at += body.chars().count();
-        for closing in word[body.len()..].split_inclusive(')') {
-            tokens.push(Word { text: closing, position: at });
-            at += closing.chars().count();
-        }
-
         position += piece.chars().count();
     }
-
-    tokens
+    words
 }
 
-/// Returns the length of `word` in bytes, without the trailing `)` characters that close a group. A
-/// `)` that is escaped, or whose `(` is in the same word, belongs to the word.
-fn len_without_group_closers(word: &str) -> usize {
+/// Returns whether `word` begins with a `(`, or ends with a `)` that is neither escaped nor opened
+/// in the same word.
+fn touches_parenthesis(word: &str) -> bool {
     let body = word.trim_end_matches(')');
     let mut open = 0_usize;
     let mut escaped = false;
@@ -100,7 +105,7 @@ fn len_without_group_closers(word: &str) -> usize {
             _ => {}
         }
     }
-    (body.len() + open + usize::from(escaped)).min(word.len())
+    word.starts_with('(') || body.len() + open + usize::from(escaped) < word.len()
 }
 
 /// The state of parsing one compound target.
@@ -114,7 +119,7 @@ struct Parser<'a, 'b> {
 }
 
 /// A description of the words that can begin an operand, for error messages.
-const OPERAND: &str = "a glob, G@, E@, L@, I@, J@, 'not' or '('";
+const OPERAND: &str = "a glob, a term such as G@os:Debian, or '('";
 
 impl<'a> Parser<'a, '_> {
     fn peek(&self) -> Option<Word<'a>> {
@@ -146,12 +151,9 @@ impl<'a> Parser<'a, '_> {
         Ok(join_nodes(merge_excluded_ids(nodes), Node::All))
     }
 
-    /// Parses a term with any number of `not`s before it.
+    /// Parses a term with an optional `not` before it.
     fn parse_not(&mut self) -> Result<Node, TargetError> {
-        let mut negated = false;
-        while self.take_if("not") {
-            negated = !negated;
-        }
+        let negated = self.take_if("not");
         let node = self.parse_term()?;
         Ok(if negated { Node::Not(Box::new(node)) } else { node })
     }
@@ -166,7 +168,10 @@ impl<'a> Parser<'a, '_> {
         self.compiler.budget.charge_memory(4 * size_of::<Node>())?;
         match word.text {
             "(" => self.parse_group(word.position),
-            ")" | "and" | "or" => Err(word.unexpected(OPERAND)),
+            ")" | "and" | "or" | "not" => Err(word.unexpected(OPERAND)),
+            text if touches_parenthesis(text) => {
+                Err(word.unexpected("a space on both sides of each parenthesis"))
+            }
             _ => compile_operand(word, &mut self.compiler),
         }
     }
@@ -252,20 +257,15 @@ fn join_nodes(mut nodes: Vec<Node>, join: fn(Vec<Node>) -> Node) -> Node {
     }
 }
 
-/// Compiles a word that is neither an operator nor a parenthesis. The word is either a glob or a
-/// matcher's letter, `@` and a pattern.
+/// Compiles a word that is neither an operator nor a parenthesis. The word is either a glob, or a
+/// matcher's letter, an optional delimiter, `@` and a pattern.
 fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, TargetError> {
     let Word { text, position } = word;
-    let mut chars = text.chars();
-    let (Some(engine), Some('@')) = (chars.next(), chars.next()) else {
-        return compiler.glob(text, position);
-    };
+    let Some((prefix, body)) = split_prefix(text) else { return compiler.glob(text, position) };
 
-    let body = chars.as_str();
-    if body.is_empty() && matches!(engine, 'G' | 'E' | 'L') {
-        return Err(word.unexpected("a pattern directly after the '@'"));
-    }
-
+    let mut chars = prefix.chars();
+    let engine = chars.next().unwrap_or_default();
+    let delimiter = chars.as_str();
     let unsupported = |meaning| TargetError::Unsupported {
         word: truncate_for_message(text),
         position,
@@ -273,17 +273,36 @@ fn compile_operand(word: Word<'_>, compiler: &mut Compiler<'_>) -> Result<Node, 
         meaning,
     };
 
-    // The pattern begins two characters into the word, after the letter and the `@`.
-    match engine {
-        'G' => compiler.grain(body, position + 2),
-        'E' => compiler.regex(body, position + 2),
-        'L' => compiler.list(body, position + 2),
-        'P' => Err(unsupported("grain regular expression")),
-        'I' => compiler.pillar(body, position + 2),
-        'J' => compiler.pillar_regex(body, position + 2),
-        'S' => Err(unsupported("subnet")),
-        'N' => Err(unsupported("node group")),
-        'R' => Err(unsupported("range")),
-        _ => Err(TargetError::NoSuchEngine { word: truncate_for_message(text), position, engine }),
+    let kind = match (engine, delimiter.chars().count()) {
+        ('G', 0 | 1) => TargetKind::Grain,
+        ('P', 0 | 1) => TargetKind::GrainRegex,
+        ('I', 0 | 1) => TargetKind::Pillar,
+        ('J', 0 | 1) => TargetKind::PillarRegex,
+        ('E', 0) => TargetKind::Regex,
+        ('L', 0) => TargetKind::List,
+        ('S', 0) => TargetKind::Subnet,
+        ('N', 0) => TargetKind::NodeGroup,
+        ('R', 0) => return Err(unsupported("range")),
+        ('T' | 'M', 0) => return Err(unsupported("resource")),
+        _ => {
+            let word = truncate_for_message(text);
+            let prefix = truncate_for_message(prefix);
+            return Err(TargetError::NoSuchEngine { word, position, prefix });
+        }
+    };
+    if body.is_empty() {
+        return Err(word.unexpected("a pattern directly after the '@'"));
     }
+
+    let delimiter = if delimiter.is_empty() { DEFAULT_DELIMITER } else { delimiter };
+    compiler.term(kind, body, delimiter, position + prefix.chars().count() + 1)
+}
+
+/// Splits a term into the text before and after its `@`. Returns `None` for a glob.
+fn split_prefix(word: &str) -> Option<(&str, &str)> {
+    // The delimiter may itself be an `@`.
+    if let [b'G' | b'P' | b'I' | b'J', b'@', b'@', _, ..] = word.as_bytes() {
+        return Some((&word[..2], &word[3..]));
+    }
+    word.split_once('@').filter(|(prefix, _)| !prefix.is_empty())
 }

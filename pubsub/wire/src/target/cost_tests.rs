@@ -12,7 +12,7 @@ use serde_json::json;
 const COMPILER_BYTES: usize = 4 << 20;
 
 fn compound(expression: String) -> Target {
-    Target { kind: TargetKind::Compound, expression }
+    Target::new(TargetKind::Compound, expression)
 }
 
 /// Returns a compound target that joins as many copies of `word` with `or` as the length limit
@@ -55,16 +55,18 @@ fn no_target_takes_more_memory_than_the_budget() {
     ];
 
     // These may compile or be rejected, as long as they stay within the memory limit.
-    let borderline = ["a", "?", "L@a", "E@a", "G@a:b", "(not a)", "[a]*[a]*[a]", &"[".repeat(1000)]
-        .map(longest_or_of);
+    let borderline =
+        ["a", "?", "L@a", "E@a", "G@a:b", "( not a )", "[a]*[a]*[a]", &"[".repeat(1000)]
+            .map(longest_or_of);
     let regexes = ["a", ".", "a|", "()", "a*", "[ab]", r"\b", "(?i)a", "ä"]
         .map(|piece| compound(format!("E@{}", piece.repeat(43_000 / piece.len()))));
 
     for (number, target) in too_expensive.iter().chain(&borderline).chain(&regexes).enumerate() {
         let mut error = None;
-        let peak =
-            allocation_counter::measure(|| error = target.job_matcher(&mut Budget::full()).err())
-                .bytes_max;
+        let peak = allocation_counter::measure(|| {
+            error = target.job_matcher(&Default::default(), &mut Budget::full()).err()
+        })
+        .bytes_max;
 
         assert!(
             peak as usize <= TARGET_MEMORY_BYTES_MAX + COMPILER_BYTES,
@@ -83,7 +85,8 @@ fn no_target_takes_more_memory_than_the_budget() {
 #[test]
 fn a_forbidden_pillar_target_is_rejected_before_its_regex_is_compiled() {
     let mut budget = Budget::full();
-    let refused = compound(r"J@a:::::::::::::::\w{19}".into()).matcher(&mut budget);
+    let refused =
+        compound(r"J@a:::::::::::::::\w{19}".into()).matcher(&Default::default(), &mut budget);
 
     assert_eq!(refused.err(), Some(TargetError::PillarIsPrivate));
     assert!(budget.steps() < 1_000, "{} steps", budget.steps());
@@ -97,7 +100,9 @@ fn a_spent_budget_is_an_error_even_under_not() {
         [format!("G@{slow_glob}"), format!("not G@{slow_glob}"), "not J@x:a*a{999}b".into()]
     {
         let mut budget = Budget::small();
-        let matcher = compound(expression).job_matcher(&mut budget).expect("it compiles");
+        let matcher = compound(expression)
+            .job_matcher(&Default::default(), &mut budget)
+            .expect("it compiles");
 
         assert!(matcher.matches_with_pillar(&id(0), &data, Some(&data), &mut budget).is_err());
     }
@@ -125,8 +130,9 @@ fn large_legitimate_targets_fit_the_budget_on_ten_thousand_minions() {
     ] {
         let target = compound(expression);
         let mut budget = Budget::full();
-        let matcher =
-            target.matcher(&mut budget).unwrap_or_else(|error| panic!("{target:.40}: {error}"));
+        let matcher = target
+            .matcher(&Default::default(), &mut budget)
+            .unwrap_or_else(|error| panic!("{target:.40}: {error}"));
 
         let mut selected = 0;
         for number in 0..10_000 {
@@ -142,7 +148,8 @@ fn large_legitimate_targets_fit_the_budget_on_ten_thousand_minions() {
 #[test]
 fn an_ordinary_glob_fits_the_quick_budget_on_ten_thousand_minions() {
     let mut budget = Budget::quick();
-    let matcher = Target::glob("web-*.org").matcher(&mut budget).expect("a glob");
+    let matcher =
+        Target::glob("web-*.org").matcher(&Default::default(), &mut budget).expect("a glob");
 
     assert!(
         (0..10_000)
@@ -155,7 +162,9 @@ fn compiling_stored_targets_repeatedly_exhausts_the_callers_budget() {
     let stored = compound("E@a{9999}".into());
     let mut budget = Budget::small();
 
-    let compiled = (0..1000).take_while(|_| stored.stored_matcher(&mut budget).is_ok()).count();
+    let compiled = (0..1000)
+        .take_while(|_| stored.stored_matcher(&Default::default(), &mut budget).is_ok())
+        .count();
     assert!((1..100).contains(&compiled), "{compiled}");
 }
 

@@ -1,29 +1,30 @@
-//! Matches `name:pattern` against a minion's grains or pillar, with Salt's rules for nested values.
+//! Matches `key:pattern` against a minion's grains or pillar, with Salt's rules for nested values.
 //!
-//! Any colon may be the one that separates the path from the value, so all are tried from left to
-//! right. For example, `ip6:fe80::1` matches if `ip6` has the value `fe80::1`, and `disk:sda:*`
-//! matches if `disk` has the key `sda`.
+//! Any delimiter may be the one that separates the path from the pattern, so all are tried. For
+//! example, `ip6:fe80::1` matches if `ip6` has the value `fe80::1`. What the pattern means depends
+//! on the value at the end of the path:
 //!
-//! A list matches if one of its elements does. A mapping matches only `*`, which tests that the
-//! grain exists. As in Salt, values are compared case-insensitively, so `True` and `true` both
-//! match a boolean. The names of grains are case-sensitive.
+//! - A scalar is compared as Python prints it. Case is ignored, so `True` and `true` both match a
+//!   boolean. The keys of a path are case-sensitive.
+//! - A list matches if one of its items does.
+//! - A mapping matches if one of its keys does, or if the pattern is itself a `key:pattern` that
+//!   matches within it. A leading `*:` stands for any key. As in Salt, these two forms use a colon
+//!   even if the target has another delimiter.
 //!
-//! The grain `id` is always the id under which the minion's key was accepted, whatever the minion
-//! has reported.
+//! Every pattern that a match can need is a suffix of the target, so all are compiled in advance.
 
-use super::TargetError;
 use super::budget::{Budget, OverBudget};
 use super::glob::Glob;
-use super::regex::Regex;
+use super::python_regex::{PythonRegex, RegexError};
 use super::regex_cost::Subject;
+use super::{DEFAULT_DELIMITER, TargetError, truncate_for_message};
 use crate::limits::SECRET_CHARS_MIN;
-use crate::value::MASK;
+use crate::value::{MASK, repr};
 use crate::{Map, Value};
-use std::borrow::Cow;
 
-/// The maximum number of colons that are tried as the separator between a grain's path and its
-/// value. Grains nest two or three levels deep, and an IPv6 address adds seven colons.
-const SPLITS_MAX: usize = 16;
+/// The maximum number of delimiters in a grain or pillar target. Grains nest two or three levels
+/// deep, and an IPv6 address adds seven colons. The limit also bounds the recursion of a match.
+pub(super) const DELIMITERS_MAX: usize = 16;
 
 /// The work charged to a request's [`Budget`] for looking up a short key in a map, in steps (about
 /// one character comparison each).
@@ -33,237 +34,394 @@ const LOOKUP_STEPS: u64 = 8;
 /// (about one character comparison each).
 const VALUE_STEPS: u64 = 4;
 
+/// The work charged to a request's [`Budget`] for printing a list or mapping, in steps per byte.
+const PRINT_STEPS: u64 = 16;
+
+/// The prefix of a pattern that stands for any key of a mapping.
+const ANY_KEY: &str = "*:";
+
 /// The result of matching a pattern against grains or pillar. `Ok(None)` means that the result is
 /// unknown, because it depends on a secret that was replaced by a placeholder.
 type MatchResult = Result<Option<bool>, OverBudget>;
 
-/// A parsed grain or pillar target such as `a:b:c`. Any colon may separate the path from the value,
-/// and the target matches if one of these readings does.
-#[derive(Debug, Clone)]
-pub(super) struct GrainPattern(Vec<Split>);
+/// The way in which a pattern is compared with a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Glob,
+    Regex { may_backtrack: bool },
+    Exact,
+}
 
-/// One way to read a target such as `a:b:c`, as a path of nested keys and a pattern for the value
-/// there.
+/// A compiled grain or pillar target such as `a:b:c`.
 #[derive(Debug, Clone)]
-struct Split {
-    path: Vec<String>,
-    value: Pattern,
-    /// Whether the pattern is `*`, which matches any value that exists.
-    matches_any_value: bool,
+pub(super) struct GrainPattern {
+    text: String,
+    delimiter: String,
+    /// The compiled suffixes of `text`, each with the offset at which it begins.
+    suffixes: Vec<(usize, Pattern)>,
 }
 
 /// The pattern that a lowercased grain or pillar value must match.
 #[derive(Debug, Clone)]
 enum Pattern {
     Glob(Glob),
-    Regex(Regex),
+    Regex(PythonRegex),
+    Exact(String),
 }
 
 impl GrainPattern {
-    /// Returns whether `text` has a colon, with a name before it and a value after it.
-    pub(super) fn is_well_formed(text: &str) -> bool {
-        text.split_once(':').is_some_and(|(name, value)| !name.is_empty() && !value.is_empty())
-    }
-
-    /// Parses `name:glob`. Fails if that exceeds `budget`.
-    pub(super) fn glob(text: &str, budget: &mut Budget) -> Result<Self, OverBudget> {
-        let mut splits = Vec::new();
-        for (path, value) in split_at_each_colon(text) {
-            let glob = Glob::new_within(&value.to_lowercase(), budget)?;
-            splits.push(Split::new(path, value, Pattern::Glob(glob), budget)?);
-        }
-        splits.shrink_to_fit();
-        Ok(Self(splits))
-    }
-
-    /// Parses `name:regex`. Fails if the text after the first colon does not compile, or if
-    /// `budget` runs out. A later colon counts as a separator only if the text after it compiles
-    /// too.
-    pub(super) fn regex(
+    /// Compiles `text`, which begins at `position` in its target.
+    ///
+    /// Fails if it has too many delimiters, if it exceeds `budget`, or if its regular expression is
+    /// invalid.
+    pub(super) fn new(
         text: &str,
+        delimiter: &str,
         position: usize,
+        comparison: Comparison,
         budget: &mut Budget,
     ) -> Result<Self, TargetError> {
-        let mut splits = Vec::new();
-        for (path, value) in split_at_each_colon(text) {
-            match Regex::new(value, position, Subject::Value, budget) {
-                Ok(regex) => splits.push(Split::new(path, value, Pattern::Regex(regex), budget)?),
-                Err(TargetError::Regex { .. }) if !splits.is_empty() => {}
-                Err(error) => return Err(error),
-            }
+        let mut starts: Vec<usize> = [delimiter, DEFAULT_DELIMITER]
+            .into_iter()
+            .flat_map(|separator| text.match_indices(separator))
+            .map(|(at, separator)| at + separator.len())
+            .collect();
+        starts.sort_unstable();
+        starts.dedup();
+        if starts.len() > DELIMITERS_MAX {
+            let word = truncate_for_message(text);
+            return Err(TargetError::TooManyDelimiters { word, position });
         }
 
-        splits.shrink_to_fit();
-        Ok(Self(splits))
+        // With `*` as the whole path, the whole target is compared with the top-level keys.
+        let is_any_key = |rest: &str| {
+            rest.strip_prefix('*').is_some_and(|rest| rest.starts_with(delimiter))
+                || rest.starts_with(ANY_KEY)
+        };
+        if is_any_key(text) {
+            starts.insert(0, 0);
+        }
+
+        // The longest pattern is the one that the operator most likely means, so it has to be
+        // valid. A shorter one may begin in the middle of a group, and then matches nothing.
+        let intended = starts.iter().copied().find(|start| {
+            let follows_delimiter = text[..*start].ends_with(delimiter);
+            follows_delimiter && !is_any_key(&text[*start..])
+        });
+
+        budget.charge_memory(
+            text.len() + delimiter.len() + starts.len() * size_of::<(usize, Pattern)>(),
+        )?;
+        let mut suffixes = Vec::with_capacity(starts.len());
+        for start in starts {
+            let suffix = text[start..].to_lowercase();
+            let pattern = match comparison {
+                Comparison::Glob => Pattern::Glob(Glob::new_within(&suffix, budget)?),
+                Comparison::Exact => {
+                    budget.charge_memory(suffix.capacity())?;
+                    Pattern::Exact(suffix)
+                }
+                Comparison::Regex { may_backtrack } => {
+                    match PythonRegex::new(&suffix, position, Subject::Value, may_backtrack, budget)
+                    {
+                        Ok(regex) => Pattern::Regex(regex),
+                        Err(RegexError::Malformed(_)) if Some(start) != intended => continue,
+                        Err(error) => return Err(error.into()),
+                    }
+                }
+            };
+            suffixes.push((start, pattern));
+        }
+
+        Ok(Self { text: text.to_owned(), delimiter: delimiter.to_owned(), suffixes })
     }
 
-    /// Returns whether the pattern matches the minion's `grains`. The grain `id` is taken from
-    /// `id`, not from `grains`.
+    /// Returns the first key of the path. This is `*` if any top-level key can match.
+    pub(super) fn first_key(&self) -> &str {
+        self.text.split(self.delimiter.as_str()).next().unwrap_or_default()
+    }
+
+    /// Returns whether the pattern matches the minion's `grains`. If an `id` is given, it replaces
+    /// the grain `id`.
     pub(super) fn matches(
         &self,
-        id: &str,
+        id: Option<&str>,
         grains: &Map,
         budget: &mut Budget,
     ) -> Result<bool, OverBudget> {
-        let matched = any_match(self.0.iter().map(|split| match split.path.split_first() {
-            Some((name, rest)) if name == "id" => {
-                split.matches_at_path(&id.into(), rest, false, budget)
-            }
-            Some(_) | None => split.matches_in_map(grains, &split.path, false, budget),
-        }));
-        Ok(matched? == Some(true))
+        let id = id.filter(|_| ["id", "*"].contains(&self.first_key())).map(Value::from);
+        let grains = Mapping { map: grains, id: id.as_ref() };
+        let mut search = Search { target: self, masked: false, budget };
+        Ok(search.at_any_path(grains, 0, &self.delimiter)? == Some(true))
     }
 
-    /// Returns whether the pattern matches `pillar`, in which secrets are masked. Returns `None` if
-    /// the result depends on a secret.
-    pub(super) fn matches_pillar(&self, pillar: &Map, budget: &mut Budget) -> MatchResult {
-        any_match(
-            self.0.iter().map(|split| split.matches_in_map(pillar, &split.path, true, budget)),
-        )
-    }
-}
-
-/// Returns each way to split `text` at a colon into a path and a value.
-fn split_at_each_colon(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    text.match_indices(':').take(SPLITS_MAX).map(|(at, _)| (&text[..at], &text[at + 1..]))
-}
-
-/// Combines results with a three-valued `or`. Returns true if any result is true, otherwise `None`
-/// (unknown) if any is unknown, and otherwise false.
-fn any_match(results: impl IntoIterator<Item = MatchResult>) -> MatchResult {
-    let mut joined = Some(false);
-    for result in results {
-        let result = result?;
-        if result == Some(true) {
-            return Ok(result);
-        }
-        joined = joined.and(result);
-    }
-    Ok(joined)
-}
-
-impl Split {
-    fn new(
-        path: &str,
-        value: &str,
-        pattern: Pattern,
-        budget: &mut Budget,
-    ) -> Result<Self, OverBudget> {
-        let names: Vec<String> = path.split(':').map(str::to_owned).collect();
-        budget.spend(16 * names.len() as u64)?;
-        budget.charge_memory(
-            size_of::<Self>() + names.capacity() * size_of::<String>() + path.len(),
-        )?;
-        Ok(Self { path: names, value: pattern, matches_any_value: value == "*" })
-    }
-
-    /// Follows `path` into `map` and matches the value there. The path has at most [`SPLITS_MAX`]
-    /// keys, which bounds the recursion.
-    ///
-    /// If `masked` is set, secrets in the data have been replaced by a mask, so a key or value that
-    /// contains the mask gives an unknown result.
-    fn matches_in_map(
+    /// Returns whether the pattern matches `pillar`. If its secrets are `masked`, returns `None` for
+    /// a result that depends on one.
+    pub(super) fn matches_pillar(
         &self,
-        map: &Map,
-        path: &[String],
+        pillar: &Map,
         masked: bool,
         budget: &mut Budget,
     ) -> MatchResult {
-        let Some((name, rest)) = path.split_first() else {
-            return Ok(Some(self.matches_any_value));
+        Search { target: self, masked, budget }.at_any_path(pillar.into(), 0, &self.delimiter)
+    }
+}
+
+/// A mapping in grains or pillar, optionally with another value for its key `id`.
+#[derive(Clone, Copy)]
+struct Mapping<'a> {
+    map: &'a Map,
+    id: Option<&'a Value>,
+}
+
+impl<'a> From<&'a Map> for Mapping<'a> {
+    fn from(map: &'a Map) -> Self {
+        Self { map, id: None }
+    }
+}
+
+impl<'a> Mapping<'a> {
+    fn get(self, key: &str) -> Option<&'a Value> {
+        self.id.filter(|_| key == "id").or_else(|| self.map.get(key))
+    }
+
+    fn entries(self) -> impl Iterator<Item = (&'a str, &'a Value)> {
+        let entries = self.map.iter().map(|(key, value)| (key.as_str(), value));
+        let kept = entries.filter(move |(key, _)| self.id.is_none() || *key != "id");
+        kept.chain(self.id.map(|id| ("id", id)))
+    }
+}
+
+/// The result of following a path of keys.
+enum Lookup<'a> {
+    Found(&'a Value),
+    Absent,
+    /// A masked key may be the one that the path names.
+    Unknown,
+}
+
+/// One match of a target against one minion's data. The argument `start` of its methods is the
+/// offset of the part of the target that is still to be matched.
+struct Search<'a> {
+    target: &'a GrainPattern,
+    /// Whether the secrets in the data were replaced by a placeholder.
+    masked: bool,
+    budget: &'a mut Budget,
+}
+
+impl Search<'_> {
+    /// Splits the rest of the target at each `delimiter` into a path and a pattern, and returns
+    /// whether one of these readings matches in `mapping`.
+    fn at_any_path(&mut self, mapping: Mapping<'_>, start: usize, delimiter: &str) -> MatchResult {
+        let target = self.target;
+        let rest = &target.text[start..];
+        self.budget.spend(rest.len() as u64 / 8)?;
+
+        self.any(rest.match_indices(delimiter), |search, (at, _)| {
+            let path = &rest[..at];
+            if path == "*" {
+                return search.in_mapping(mapping, start);
+            }
+
+            let start = start + at + delimiter.len();
+            match search.follow(mapping, path, delimiter)? {
+                Lookup::Absent => Ok(Some(false)),
+                Lookup::Unknown => Ok(None),
+                Lookup::Found(Value::Object(map)) if map.is_empty() => Ok(Some(false)),
+                Lookup::Found(Value::Object(map)) => search.in_mapping(map.into(), start),
+                Lookup::Found(Value::Array(items)) => {
+                    search.any(items, |search, item| search.in_list_item(item, start))
+                }
+                Lookup::Found(scalar) => search.compare(scalar, start),
+            }
+        })
+    }
+
+    /// Matches one item of a list. A mapping is both searched and compared as text.
+    fn in_list_item(&mut self, item: &Value, start: usize) -> MatchResult {
+        let inside = match item.as_object() {
+            Some(map) => self.in_mapping(map.into(), start)?,
+            None => Some(false),
         };
-        budget.spend(LOOKUP_STEPS + name.len() as u64 / 8)?;
-        if let Some(inner) = map.get(name) {
-            return self.matches_at_path(inner, rest, masked, budget);
+        or_else(inside, || self.compare(item, start))
+    }
+
+    /// Matches the rest of the target against the keys of `mapping`, and as a path within it. After
+    /// a leading `*:`, it is also matched against each value.
+    fn in_mapping(&mut self, mapping: Mapping<'_>, start: usize) -> MatchResult {
+        let target = self.target;
+        let has_any_key = target.text[start..].starts_with(ANY_KEY);
+        let start = if has_any_key { start + ANY_KEY.len() } else { start };
+
+        let rest = &target.text[start..];
+        self.budget.spend(LOOKUP_STEPS + rest.len() as u64 / 8)?;
+        if rest == "*" || (mapping.get(rest).is_some() && !(self.masked && rest.contains(MASK))) {
+            return Ok(Some(true));
+        }
+
+        let found =
+            self.any(mapping.entries(), |search, (key, _)| search.compare_key(key, start))?;
+        let found = or_else(found, || self.at_any_path(mapping, start, DEFAULT_DELIMITER))?;
+        if !has_any_key {
+            return Ok(found);
+        }
+
+        or_else(found, || {
+            self.any(mapping.entries(), |search, (_, value)| match value {
+                Value::Object(map) => search.in_mapping(map.into(), start),
+                Value::Array(items) => {
+                    search.any(items, |search, item| search.compare(item, start))
+                }
+                Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                    search.compare(value, start)
+                }
+            })
+        })
+    }
+
+    /// Follows the keys of `path`, starting at `mapping`.
+    fn follow<'v>(
+        &mut self,
+        mapping: Mapping<'v>,
+        path: &str,
+        delimiter: &str,
+    ) -> Result<Lookup<'v>, OverBudget> {
+        let mut keys = path.split(delimiter);
+        let mut found = self.look_up(mapping, keys.next().unwrap_or_default())?;
+        for key in keys {
+            found = match found {
+                Lookup::Found(Value::Object(map)) => self.look_up(map.into(), key)?,
+                Lookup::Found(Value::Array(items)) => self.look_up_in_list(items, key)?,
+                Lookup::Found(_) | Lookup::Absent => return Ok(Lookup::Absent),
+                Lookup::Unknown => break,
+            };
+        }
+        Ok(found)
+    }
+
+    fn look_up<'v>(&mut self, mapping: Mapping<'v>, key: &str) -> Result<Lookup<'v>, OverBudget> {
+        self.budget.spend(LOOKUP_STEPS + key.len() as u64 / 8)?;
+        if let Some(value) = mapping.get(key) {
+            return Ok(Lookup::Found(value));
         }
 
         // The key is absent. But if it is long enough to be a secret, a masked key may hide it.
-        if masked && name.len() >= SECRET_CHARS_MIN {
-            for key in map.keys() {
-                budget.spend(VALUE_STEPS + key.len() as u64 / 4)?;
-                if key.contains(MASK) {
-                    return Ok(None);
+        if self.masked && key.len() >= SECRET_CHARS_MIN {
+            for other in mapping.map.keys() {
+                self.budget.spend(VALUE_STEPS + other.len() as u64 / 4)?;
+                if other.contains(MASK) {
+                    return Ok(Lookup::Unknown);
                 }
             }
         }
-
-        Ok(Some(false))
+        Ok(Lookup::Absent)
     }
 
-    /// Follows `path` into `value` and matches the value there. In a list, a path component is
-    /// tried both as an index and as a key of each mapping in the list. `masked` means that secrets
-    /// in `value` were replaced by a placeholder, which gives an unknown result.
-    fn matches_at_path(
-        &self,
-        value: &Value,
-        path: &[String],
-        masked: bool,
-        budget: &mut Budget,
+    /// Looks `key` up in the first mapping among `items` that has it, or else uses it as an index. A
+    /// negative index counts from the end.
+    fn look_up_in_list<'v>(
+        &mut self,
+        items: &'v [Value],
+        key: &str,
+    ) -> Result<Lookup<'v>, OverBudget> {
+        self.budget.spend((key.len() + items.len()) as u64)?;
+        for map in items.iter().filter_map(Value::as_object) {
+            let found = self.look_up(map.into(), key)?;
+            if !matches!(found, Lookup::Absent) {
+                return Ok(found);
+            }
+        }
+
+        let index = key.parse::<isize>().ok().and_then(|index| {
+            usize::try_from(index).ok().or_else(|| items.len().checked_add_signed(index))
+        });
+        Ok(index.and_then(|index| items.get(index)).map_or(Lookup::Absent, Lookup::Found))
+    }
+
+    /// Compares `value`, as Python would print it, with the rest of the target.
+    fn compare(&mut self, value: &Value, start: usize) -> MatchResult {
+        if let Value::String(text) = value {
+            return self.compare_text(text, start);
+        }
+
+        // A printed list or mapping begins with a bracket, so a pattern that must begin with a
+        // letter or digit cannot match it.
+        let rest = &self.target.text[start..];
+        let mut chars = rest.chars();
+        let begins_with_word = chars.next().is_some_and(char::is_alphanumeric)
+            && !chars.as_str().starts_with(['*', '?', '{'])
+            && !rest.contains('|');
+        if begins_with_word && (value.is_array() || value.is_object()) {
+            self.budget.spend(rest.len() as u64 / 8)?;
+            return Ok(Some(false));
+        }
+
+        let text = repr(value);
+        self.budget.spend(PRINT_STEPS * text.len() as u64)?;
+        self.compare_text(&text, start)
+    }
+
+    /// Compares the `key` of a mapping with the rest of the target.
+    fn compare_key(&mut self, key: &str, start: usize) -> MatchResult {
+        // A key that contains a secret cannot equal a word that is shorter than any secret.
+        let rest = &self.target.text[start..];
+        let is_short_word = rest.len() < SECRET_CHARS_MIN && !rest.contains(['*', '?', '[']);
+        let result = self.compare_text(key, start)?;
+        let is_regex = matches!(self.target.suffixes.last(), Some((_, Pattern::Regex(_))));
+        Ok(result.or((is_short_word && !is_regex).then_some(false)))
+    }
+
+    /// Compares `text` with the rest of the target, ignoring case.
+    fn compare_text(&mut self, text: &str, start: usize) -> MatchResult {
+        let target = self.target;
+        let Some((_, pattern)) = target.suffixes.iter().find(|(at, _)| *at == start) else {
+            return Ok(Some(false));
+        };
+
+        // Lowercasing non-ASCII text costs more, because it needs a table lookup per character.
+        let steps = if text.is_ascii() { text.len() / 4 } else { text.len() * 2 };
+        self.budget.spend(VALUE_STEPS + steps as u64)?;
+
+        // A masked secret matches the glob `*`. For any other pattern the result is unknown.
+        if self.masked && text.contains(MASK) {
+            let matches_all = matches!(pattern, Pattern::Glob(_)) && &target.text[start..] == "*";
+            return Ok(matches_all.then_some(true));
+        }
+
+        let text = text.to_lowercase();
+        match pattern {
+            Pattern::Glob(glob) => glob.matches_within(&text, self.budget).map(Some),
+            Pattern::Regex(regex) => regex.matches(&text, self.budget).map(Some),
+            Pattern::Exact(expected) => Ok(Some(text == *expected)),
+        }
+    }
+
+    /// Combines the results of `matches` for all `items` with a three-valued `or`.
+    fn any<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut matches: impl FnMut(&mut Self, T) -> MatchResult,
     ) -> MatchResult {
-        let Some((name, rest)) = path.split_first() else {
-            return self.matches_value(value, masked, budget);
-        };
-
-        match value {
-            Value::Object(map) => self.matches_in_map(map, path, masked, budget),
-            Value::Array(items) => {
-                budget.spend((name.len() + items.len()) as u64)?;
-                let numbered = name.parse::<usize>().ok().and_then(|index| items.get(index));
-                let by_number =
-                    numbered.map(|item| self.matches_at_path(item, rest, masked, budget));
-                let maps = items.iter().filter_map(Value::as_object);
-                any_match(
-                    by_number
-                        .into_iter()
-                        .chain(maps.map(|map| self.matches_in_map(map, path, masked, budget))),
-                )
+        let mut joined = Some(false);
+        for item in items {
+            self.budget.spend(1)?;
+            joined = or_else(joined, || matches(self, item))?;
+            if joined == Some(true) {
+                break;
             }
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Some(false)),
         }
+        Ok(joined)
     }
+}
 
-    /// Matches `value` against the pattern. A scalar is compared as Python would print it, in lower
-    /// case. A list matches if one of its elements does. `masked` means that secrets in `value`
-    /// were replaced by a placeholder, which gives an unknown result.
-    fn matches_value(&self, value: &Value, masked: bool, budget: &mut Budget) -> MatchResult {
-        budget.spend(VALUE_STEPS)?;
-        let text: Cow<'_, str> = match value {
-            Value::Object(_) => return Ok(Some(self.matches_any_value)),
-            Value::Array(items) => {
-                budget.spend(items.len() as u64)?;
-                // A nested list, like a mapping, matches only `*`.
-                let matches_item = |item: &Value| {
-                    if item.is_array() {
-                        Ok(Some(self.matches_any_value))
-                    } else {
-                        self.matches_value(item, masked, budget)
-                    }
-                };
-                return any_match(items.iter().map(matches_item));
-            }
-            Value::Null => "none".into(),
-            Value::Bool(true) => "true".into(),
-            Value::Bool(false) => "false".into(),
-            Value::Number(number) => number.to_string().into(),
-            Value::String(text) => {
-                // Lowercasing non-ASCII text costs more, because it needs a table lookup per
-                // character.
-                let steps = if text.is_ascii() { text.len() / 4 } else { text.len() * 2 };
-                budget.spend(steps as u64)?;
-
-                // A masked secret matches `*`. For any other pattern the result is unknown.
-                if masked && text.contains(MASK) {
-                    return Ok(self.matches_any_value.then_some(true));
-                }
-                text.to_lowercase().into()
-            }
-        };
-
-        match &self.value {
-            Pattern::Glob(glob) => glob.matches_within(&text, budget).map(Some),
-            Pattern::Regex(regex) => regex.matches(&text, budget).map(Some),
-        }
+/// Returns true if either result is true, otherwise `None` (unknown) if either is unknown, and
+/// otherwise false. `second` is not called if `first` is true.
+fn or_else(first: Option<bool>, second: impl FnOnce() -> MatchResult) -> MatchResult {
+    if first == Some(true) {
+        return Ok(first);
     }
+    let second = second()?;
+    Ok(if second == Some(true) { second } else { first.and(second) })
 }
 
 #[cfg(test)]
@@ -310,24 +468,30 @@ mod tests {
             ("disk:sda:tags:boot", true),
             ("disk:sda:*", true),
             ("disk:*", true),
-            ("disk:sda", false),
+            ("disk:sda", true),
             ("disk:sdb:*", false),
-            ("empty:*", true),
+            ("empty:*", false),
             ("nets:name:eth1", true),
             ("nets:name:eth2", false),
+            ("nets:*:eth1", true),
+            ("nets:*eth1*", true),
+            ("roles:-1:db", true),
+            ("disk:SD?", true),
+            ("disk:*:size:40", true),
+            ("disk:*:*:fast", true),
+            ("disk:*:fast", false),
+            ("*:debian", true),
+            ("*:web-1", true),
             ("nets:1:name:eth1", true),
             ("absent:*", false),
         ] {
-            let pattern = GrainPattern::glob(text, &mut Budget::full()).expect(text);
+            let pattern =
+                GrainPattern::new(text, ":", 1, Comparison::Glob, &mut Budget::full()).expect(text);
             assert_eq!(
-                pattern.matches("web-1", &grains, &mut Budget::full()),
+                pattern.matches(Some("web-1"), &grains, &mut Budget::full()),
                 Ok(expected),
                 "{text}"
             );
-        }
-
-        for bad in ["", "os", ":", "os:", ":Debian"] {
-            assert!(!GrainPattern::is_well_formed(bad), "{bad:?}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Salt's targeting, which selects the minions for a job. A target is compiled once and then
-//! matched against each minion's id, grains and pillar.
+//! Salt's targeting, which selects minions for jobs, the mine, top files and the `match` functions.
+//! A target is compiled once and then matched against each minion's id, grains and pillar.
 //!
 //! ```text
 //!   Target {kind, expression} ── matcher(budget) ──▶ Matcher ── matches(id, grains, …) ──▶ bool
@@ -16,30 +16,40 @@
 //! hostile minion through `mine.get`. Exceeding the budget is an error and never counts as a
 //! non-match.
 //!
-//! Regular expressions have no look-around or back-references, because the engine lacks them.
-//! Salt's matchers for node groups, subnets, ranges and regular expressions over grains are not
-//! supported either, because they need things that this crate does not have. The error names the
-//! unsupported matcher.
+//! A target either selects the same minions as in Salt, or is an error. Salt treats many mistakes
+//! as "no match", which under `not` selects every minion. Every kind of target has the same meaning
+//! everywhere, but its origin decides what it may use (see [`Target::matcher`] and its neighbours).
 
 mod budget;
 pub mod compound;
 pub mod glob;
 pub mod grain;
+mod nodegroup;
+mod python_regex;
 mod regex;
 pub(crate) mod regex_cost;
+mod subnet;
 
-use self::regex::Regex;
 use crate::Map;
 use crate::id::{IdError, MinionId};
 use crate::limits::{TARGET_BYTES_MAX, TARGET_DEPTH_MAX, TARGET_GLOB_BYTES_MAX};
 pub use budget::{Budget, OverBudget};
 pub use glob::Glob;
-use grain::GrainPattern;
+use grain::{Comparison, DELIMITERS_MAX, GrainPattern};
+pub use nodegroup::{NodeGroups, NodeGroupsError};
+use python_regex::PythonRegex;
 use regex_cost::Subject;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use subnet::Subnet;
+
+/// The text that separates the keys and the pattern of a grain or pillar target by default.
+pub const DEFAULT_DELIMITER: &str = ":";
+
+/// The maximum length of a target's delimiter, in bytes.
+const DELIMITER_BYTES_MAX: usize = 16;
 
 /// The syntax of a target expression, like Salt's `tgt_type`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -55,16 +65,40 @@ pub enum TargetKind {
     /// A grain and a glob for its value, as `grain:glob` (`-G`). Use more colons to name a nested
     /// grain.
     Grain,
-    /// Globs and `G@`, `E@`, `L@`, `I@` and `J@` terms, joined by `and`, `or`, `not` and
-    /// parentheses (`-C`).
+    /// Globs and `G@`, `P@`, `E@`, `L@`, `I@`, `J@`, `S@` and `N@` terms, joined by `and`, `or`,
+    /// `not` and parentheses (`-C`).
     Compound,
     /// A pillar key and a glob for its value, as `key:glob` (`-I`).
     Pillar,
     /// A pillar key and a regular expression for its value, as `key:regex` (`-J`).
     PillarRegex,
+    /// A pillar key and its value without wildcards, as `key:value`.
+    PillarExact,
+    /// A grain and a regular expression for its value, as `grain:regex` (`-P`).
+    GrainRegex,
+    /// An IP address, or a network such as `10.0.0.0/8` (`-S`).
+    Subnet,
+    /// The name of a node group in the cluster setting `nodegroups` (`-N`).
+    #[serde(rename = "nodegroup")]
+    NodeGroup,
 }
 
 impl TargetKind {
+    /// Every kind of target.
+    pub const ALL: [Self; 11] = [
+        Self::Glob,
+        Self::Regex,
+        Self::List,
+        Self::Grain,
+        Self::GrainRegex,
+        Self::Pillar,
+        Self::PillarRegex,
+        Self::PillarExact,
+        Self::Subnet,
+        Self::NodeGroup,
+        Self::Compound,
+    ];
+
     /// Returns Salt's `tgt_type` name for this kind.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -75,21 +109,39 @@ impl TargetKind {
             Self::Compound => "compound",
             Self::Pillar => "pillar",
             Self::PillarRegex => "pillar_pcre",
+            Self::PillarExact => "pillar_exact",
+            Self::GrainRegex => "grain_pcre",
+            Self::Subnet => "ipcidr",
+            Self::NodeGroup => "nodegroup",
         }
     }
 
     /// Parses one of Salt's `tgt_type` names. Returns `None` if it is unknown or unsupported.
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [
-            Self::Glob,
-            Self::Regex,
-            Self::List,
-            Self::Grain,
-            Self::Compound,
-            Self::Pillar,
-            Self::PillarRegex,
-        ];
-        all.into_iter().find(|kind| kind.as_str() == name)
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
+    }
+
+    /// Parses one of Salt's `tgt_type` names. Fails if it is unknown or unsupported.
+    pub fn parse(name: &str) -> Result<Self, TargetError> {
+        Self::from_name(name)
+            .ok_or_else(|| TargetError::UnknownKind { name: truncate_for_message(name) })
+    }
+
+    /// Returns whether a target of this kind has keys that a delimiter separates.
+    pub fn has_delimiter(self) -> bool {
+        match self {
+            Self::Grain
+            | Self::GrainRegex
+            | Self::Pillar
+            | Self::PillarRegex
+            | Self::PillarExact => true,
+            Self::Glob
+            | Self::Regex
+            | Self::List
+            | Self::Subnet
+            | Self::NodeGroup
+            | Self::Compound => false,
+        }
     }
 }
 
@@ -101,6 +153,10 @@ pub struct Target {
     pub kind: TargetKind,
     /// The target expression, such as `web*`.
     pub expression: String,
+    /// The text that separates the keys and the pattern of a grain or pillar target. The default is
+    /// a colon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delimiter: Option<String>,
 }
 
 /// The reason why a target expression was rejected. Positions are counted in characters, from 1.
@@ -180,6 +236,64 @@ pub enum TargetError {
         /// The position of the word in the expression.
         position: usize,
     },
+    /// A grain or pillar target has too many delimiters.
+    #[error(
+        "{word:?} at position {position} of the target has more than {DELIMITERS_MAX} delimiters; \
+         match some of them with a wildcard"
+    )]
+    TooManyDelimiters {
+        /// The text of the grain or pillar target.
+        word: String,
+        /// The position of the word in the expression.
+        position: usize,
+    },
+    /// The delimiter is empty or too long, or the kind of target has no delimiter.
+    #[error(
+        "a delimiter must have 1 to {DELIMITER_BYTES_MAX} bytes, and applies only to grain and \
+         pillar targets; in a compound target, put it before the '@', as in G%@os%Debian"
+    )]
+    Delimiter,
+    /// The name is not one of the supported values of Salt's `tgt_type`.
+    #[error(
+        "the target type {name:?} is not supported; use glob, pcre, list, grain, grain_pcre, \
+         pillar, pillar_pcre, pillar_exact, ipcidr, nodegroup or compound"
+    )]
+    UnknownKind {
+        /// The rejected name.
+        name: String,
+    },
+    /// A subnet target is neither an address nor a network.
+    #[error(
+        "invalid subnet {word:?} at position {position} of the target; use an IP address, or the \
+         first address of a network and its prefix length, as in 10.0.0.0/8"
+    )]
+    Subnet {
+        /// The text of the subnet.
+        word: String,
+        /// The position of the word in the expression.
+        position: usize,
+    },
+    /// The target names a node group that is not defined.
+    #[error("unknown node group {name:?}; define it in the setting `nodegroups`")]
+    UnknownNodeGroup {
+        /// The name of the group.
+        name: String,
+    },
+    /// The definition of a node group has the wrong type.
+    #[error("the node group {name:?} must be a target or a list of words or minion ids")]
+    MalformedNodeGroup {
+        /// The name of the group.
+        name: String,
+    },
+    /// A node group contains itself, or groups nest deeper than [`TARGET_DEPTH_MAX`].
+    #[error(
+        "the node groups {chain} refer to each other in a cycle, or are nested more than \
+         {TARGET_DEPTH_MAX} deep; remove one of the references"
+    )]
+    NodeGroupCycle {
+        /// The names of the groups, from the outermost inwards.
+        chain: String,
+    },
     /// The target matches on pillar, which only the target of a job may do.
     #[error(
         "only jobs can be targeted by pillar, because pillar data is private to each minion; \
@@ -197,8 +311,7 @@ pub enum TargetError {
     /// The expression uses one of Salt's matchers that Saltern does not support.
     #[error(
         "the matcher {engine}@ ({meaning}) in {word:?} at position {position} of the target is \
-         not supported; use G@ (grain), E@ (regular expression), L@ (list), I@ or J@ (pillar), or \
-         a glob"
+         not supported; use G@, P@, I@, J@, E@, L@, S@, N@ or a glob"
     )]
     Unsupported {
         /// The word that uses the matcher.
@@ -210,18 +323,18 @@ pub enum TargetError {
         /// A description of what the matcher does in Salt.
         meaning: &'static str,
     },
-    /// The letter before an `@` does not name any matcher.
+    /// The text before an `@` does not name any matcher.
     #[error(
-        "unknown matcher {engine}@ in {word:?} at position {position} of the target; use G@ \
-         (grain), E@ (regular expression), L@ (list), I@ or J@ (pillar), or a glob"
+        "unknown matcher {prefix}@ in {word:?} at position {position} of the target; use G@, P@, \
+         I@, J@, E@, L@, S@, N@ or a glob"
     )]
     NoSuchEngine {
-        /// The word that contains the letter.
+        /// The word that contains the `@`.
         word: String,
         /// The position of the word in the expression.
         position: usize,
-        /// The letter before the `@`.
-        engine: char,
+        /// The text before the `@`.
+        prefix: String,
     },
     /// A word appears where the grammar does not allow it.
     #[error("unexpected {word:?} at position {position} of the target: expected {expected}")]
@@ -252,9 +365,14 @@ pub enum TargetError {
 }
 
 impl Target {
+    /// Creates a target with the default delimiter.
+    pub fn new(kind: TargetKind, expression: impl Into<String>) -> Self {
+        Self { kind, expression: expression.into(), delimiter: None }
+    }
+
     /// Creates a target that matches minion ids against the glob `expression`.
     pub fn glob(expression: impl Into<String>) -> Self {
-        Self { kind: TargetKind::Glob, expression: expression.into() }
+        Self::new(TargetKind::Glob, expression)
     }
 
     /// Compiles the expression within `budget`. The matcher can be reused for any number of
@@ -263,15 +381,44 @@ impl Target {
     /// Fails if the expression is invalid or exceeds the budget. Fails with `PillarIsPrivate` if it
     /// matches on pillar, because a minion could otherwise use `mine.get` to guess another minion's
     /// pillar.
-    pub fn matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, allows_pillar: false })
+    pub fn matcher(
+        &self,
+        groups: &NodeGroups,
+        budget: &mut Budget,
+    ) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Mine })
     }
 
     /// Compiles the target of a job. Unlike [`Self::matcher`], this allows matching on pillar.
     ///
     /// Fails if the expression is invalid or exceeds `budget`.
-    pub fn job_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
-        self.compile(Compiler { budget, allows_pillar: true })
+    pub fn job_matcher(
+        &self,
+        groups: &NodeGroups,
+        budget: &mut Budget,
+    ) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Job })
+    }
+
+    /// Compiles a target from a top file or a template. It may match on pillar, and its regular
+    /// expressions may use look-around and back-references.
+    ///
+    /// Fails if the expression is invalid or exceeds `budget`.
+    pub fn tree_matcher(
+        &self,
+        groups: &NodeGroups,
+        budget: &mut Budget,
+    ) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, groups: Some(groups), origin: Origin::Tree })
+    }
+
+    /// Compiles a target in a program that does not know the node groups, in order to find mistakes
+    /// before the target is sent to a master. Every group counts as empty, so the result must not
+    /// be used to select minions.
+    ///
+    /// Fails if the expression is invalid or exceeds `budget`.
+    pub fn precheck(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
+        self.compile(Compiler { budget, groups: None, origin: Origin::Job })
     }
 
     /// Compiles a target that is stored and compiled again for every reader, such as the mine's
@@ -282,9 +429,13 @@ impl Target {
     ///
     /// Fails if the expression is invalid, matches on pillar, or exceeds either [`Budget::small`]
     /// or the work left in `budget`.
-    pub fn stored_matcher(&self, budget: &mut Budget) -> Result<Matcher, TargetError> {
+    pub fn stored_matcher(
+        &self,
+        groups: &NodeGroups,
+        budget: &mut Budget,
+    ) -> Result<Matcher, TargetError> {
         let mut small_budget = Budget::small();
-        let matcher = self.matcher(&mut small_budget);
+        let matcher = self.matcher(groups, &mut small_budget);
         budget.spend(small_budget.steps())?;
         matcher
     }
@@ -300,16 +451,13 @@ impl Target {
             return Err(TargetError::Empty);
         }
 
-        let root = match self.kind {
-            TargetKind::Glob => compiler.glob(text, 1)?,
-            TargetKind::Regex => compiler.regex(text, 1)?,
-            TargetKind::List => compiler.list(text, 1)?,
-            TargetKind::Grain => compiler.grain(text, 1)?,
-            TargetKind::Compound => compound::parse(text, compiler)?,
-            TargetKind::Pillar => compiler.pillar(text, 1)?,
-            TargetKind::PillarRegex => compiler.pillar_regex(text, 1)?,
-        };
+        let delimiter = self.delimiter.as_deref().unwrap_or(DEFAULT_DELIMITER);
+        let is_allowed = self.kind.has_delimiter() || delimiter == DEFAULT_DELIMITER;
+        if !is_allowed || !(1..=DELIMITER_BYTES_MAX).contains(&delimiter.len()) {
+            return Err(TargetError::Delimiter);
+        }
 
+        let root = compiler.term(self.kind, text, delimiter, 1)?;
         Ok(Matcher { needs_grains: root.needs_grains(), root })
     }
 }
@@ -356,7 +504,39 @@ impl Matcher {
         pillar: Option<&Map>,
         budget: &mut Budget,
     ) -> Result<Option<bool>, OverBudget> {
-        self.root.matches(id.as_str(), grains, pillar, budget)
+        self.root.matches(&Candidate { id: id.as_str(), grains, pillar, is_own: false }, budget)
+    }
+
+    /// Returns whether the target selects the minion for which a top file or template is rendered.
+    /// The grain `id` is taken from `grains`, and `pillar` has no masked secrets.
+    ///
+    /// Fails if matching exceeds `budget`.
+    pub fn matches_own_data(
+        &self,
+        id: &str,
+        grains: &Map,
+        pillar: &Map,
+        budget: &mut Budget,
+    ) -> Result<bool, OverBudget> {
+        let candidate = Candidate { id, grains, pillar: Some(pillar), is_own: true };
+        Ok(self.root.matches(&candidate, budget)? == Some(true))
+    }
+
+    /// Returns the top-level grains that the target reads. `*` stands for all of them.
+    pub fn grain_names(&self) -> Vec<&str> {
+        let mut nodes = vec![&self.root];
+        let mut names = Vec::new();
+        while let Some(node) = nodes.pop() {
+            match node {
+                Node::Grain(pattern) => names.push(pattern.first_key()),
+                Node::Subnet(_) => names.extend(["ipv4", "ipv6"]),
+                Node::All(inner) | Node::Any(inner) => nodes.extend(inner),
+                Node::Not(inner) => nodes.push(inner),
+                Node::Glob(_) | Node::Ids(_) | Node::Regex(_) | Node::List(_) | Node::Pillar(_) => {
+                }
+            }
+        }
+        names
     }
 
     /// Returns the ids that the target lists explicitly but that belong to no accepted minion,
@@ -381,6 +561,7 @@ impl Matcher {
                 | Node::Glob(_)
                 | Node::Regex(_)
                 | Node::Grain(_)
+                | Node::Subnet(_)
                 | Node::Pillar(_)
                 | Node::Not(_) => {}
             }
@@ -418,6 +599,7 @@ impl Matcher {
             Node::Glob(_)
             | Node::Regex(_)
             | Node::Grain(_)
+            | Node::Subnet(_)
             | Node::Pillar(_)
             | Node::All(_)
             | Node::Any(_)
@@ -433,11 +615,12 @@ enum Node {
     /// Ids from globs without a wildcard. Unlike the ids of a list, they are not reported if no
     /// such minion exists.
     Ids(BTreeSet<String>),
-    Regex(Regex),
+    Regex(PythonRegex),
     /// The ids of a list target or an `L@` term.
     List(BTreeSet<String>),
     Grain(GrainPattern),
     Pillar(GrainPattern),
+    Subnet(Subnet),
     /// A conjunction (`and`).
     All(Vec<Node>),
     /// A disjunction (`or`).
@@ -464,10 +647,70 @@ const SET_ENTRY_BYTES: usize = 64;
 /// methods take the term's text and its position in the expression, for error messages.
 struct Compiler<'a> {
     budget: &'a mut Budget,
-    allows_pillar: bool,
+    /// The node groups, or `None` if they are not known.
+    groups: Option<&'a NodeGroups>,
+    origin: Origin,
+}
+
+/// The source of a target, which decides what the target may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A reader or owner of mine values, who must not learn anything about pillar.
+    Mine,
+    Job,
+    /// A state or pillar tree, whose author is trusted.
+    Tree,
+}
+
+/// The minion that a target is matched against.
+struct Candidate<'a> {
+    id: &'a str,
+    grains: &'a Map,
+    pillar: Option<&'a Map>,
+    /// Whether the data is that of a rendering for this minion. Otherwise the grain `id` may be
+    /// forged, and the secrets in the pillar are masked.
+    is_own: bool,
 }
 
 impl Compiler<'_> {
+    /// Compiles `text` as a target of the given `kind`.
+    fn term(
+        &mut self,
+        kind: TargetKind,
+        text: &str,
+        delimiter: &str,
+        position: usize,
+    ) -> Result<Node, TargetError> {
+        let regex = Comparison::Regex { may_backtrack: self.origin == Origin::Tree };
+        match kind {
+            TargetKind::Glob => self.glob(text, position),
+            TargetKind::Regex => self.regex(text, position),
+            TargetKind::List => self.list(text, position),
+            TargetKind::Grain => self.grain(text, delimiter, position, Comparison::Glob),
+            TargetKind::GrainRegex => self.grain(text, delimiter, position, regex),
+            TargetKind::Pillar => self.pillar(text, delimiter, position, Comparison::Glob),
+            TargetKind::PillarRegex => self.pillar(text, delimiter, position, regex),
+            TargetKind::PillarExact => self.pillar(text, delimiter, position, Comparison::Exact),
+            TargetKind::Subnet => Subnet::parse(text)
+                .map(Node::Subnet)
+                .ok_or_else(|| TargetError::Subnet { word: truncate_for_message(text), position }),
+            TargetKind::NodeGroup => compound::parse_nodegroup(text, self.reborrow()),
+            TargetKind::Compound => compound::parse(text, self.reborrow()),
+        }
+    }
+
+    fn reborrow(&mut self) -> Compiler<'_> {
+        Compiler { budget: self.budget, groups: self.groups, origin: self.origin }
+    }
+
+    /// Returns the words of the node group `name`.
+    fn expand_nodegroup(&mut self, name: &str) -> Result<Vec<String>, TargetError> {
+        match self.groups {
+            Some(groups) => groups.expand(name, self.budget),
+            None => Ok(vec![nodegroup::NO_MINION.to_owned()]),
+        }
+    }
+
     /// Compiles a glob over ids. A glob without wildcards becomes a set of one id.
     fn glob(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
         check_glob_length(text, position)?;
@@ -478,11 +721,19 @@ impl Compiler<'_> {
     }
 
     fn regex(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        Regex::new(text, position, Subject::Id, self.budget).map(Node::Regex)
+        let may_backtrack = self.origin == Origin::Tree;
+        Ok(Node::Regex(PythonRegex::new(text, position, Subject::Id, may_backtrack, self.budget)?))
     }
 
     /// Compiles a list of ids that are separated by commas or whitespace.
     fn list(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+        // Salt's command line removes the spaces from a list. In a tree they are part of the ids.
+        if self.origin == Origin::Tree && text.contains(char::is_whitespace) {
+            let word = truncate_for_message(text);
+            let expected = "ids that are separated by commas, without spaces";
+            return Err(TargetError::Unexpected { word, position, expected });
+        }
+
         self.budget.charge_memory(SET_BYTES)?;
         let mut names = BTreeSet::new();
         let mut at = position;
@@ -500,31 +751,35 @@ impl Compiler<'_> {
         if names.is_empty() { Err(TargetError::Empty) } else { Ok(Node::List(names)) }
     }
 
-    fn grain(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
+    fn grain(
+        &mut self,
+        text: &str,
+        delimiter: &str,
+        position: usize,
+        comparison: Comparison,
+    ) -> Result<Node, TargetError> {
         check_glob_length(text, position)?;
-        if !GrainPattern::is_well_formed(text) {
+        if !has_key(text, delimiter) {
             return Err(TargetError::Grain { word: truncate_for_message(text), position });
         }
-        Ok(Node::Grain(GrainPattern::glob(text, self.budget)?))
+        GrainPattern::new(text, delimiter, position, comparison, self.budget).map(Node::Grain)
     }
 
-    fn pillar(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        self.check_pillar(text, position)?;
-        Ok(Node::Pillar(GrainPattern::glob(text, self.budget)?))
-    }
-
-    fn pillar_regex(&mut self, text: &str, position: usize) -> Result<Node, TargetError> {
-        self.check_pillar(text, position)?;
-        GrainPattern::regex(text, position, self.budget).map(Node::Pillar)
-    }
-
-    /// Checks that `text` is a well-formed `key:pattern`, and that this target may match on pillar.
-    fn check_pillar(&self, text: &str, position: usize) -> Result<(), TargetError> {
+    fn pillar(
+        &mut self,
+        text: &str,
+        delimiter: &str,
+        position: usize,
+        comparison: Comparison,
+    ) -> Result<Node, TargetError> {
         check_glob_length(text, position)?;
-        if !GrainPattern::is_well_formed(text) {
+        if !has_key(text, delimiter) {
             return Err(TargetError::Pillar { word: truncate_for_message(text), position });
         }
-        if self.allows_pillar { Ok(()) } else { Err(TargetError::PillarIsPrivate) }
+        if self.origin == Origin::Mine {
+            return Err(TargetError::PillarIsPrivate);
+        }
+        GrainPattern::new(text, delimiter, position, comparison, self.budget).map(Node::Pillar)
     }
 }
 
@@ -533,11 +788,10 @@ impl Node {
     /// depends on pillar that is missing or masked.
     fn matches(
         &self,
-        id: &str,
-        grains: &Map,
-        pillar: Option<&Map>,
+        candidate: &Candidate<'_>,
         budget: &mut Budget,
     ) -> Result<Option<bool>, OverBudget> {
+        let Candidate { id, grains, pillar, is_own } = *candidate;
         budget.spend(NODE_STEPS)?;
 
         // Evaluates `and` or `or`. One operand with the `decisive` value (false for `and`, true for
@@ -545,7 +799,7 @@ impl Node {
         let mut join = |nodes: &[Self], decisive: bool| {
             let mut joined = Some(!decisive);
             for node in nodes {
-                match node.matches(id, grains, pillar, budget)? {
+                match node.matches(candidate, budget)? {
                     Some(answer) if answer == decisive => return Ok(Some(decisive)),
                     Some(_) => {}
                     None => joined = None,
@@ -557,7 +811,7 @@ impl Node {
         match self {
             Self::All(nodes) => join(nodes, false),
             Self::Any(nodes) => join(nodes, true),
-            Self::Not(node) => Ok(node.matches(id, grains, pillar, budget)?.map(|answer| !answer)),
+            Self::Not(node) => Ok(node.matches(candidate, budget)?.map(|answer| !answer)),
             Self::Glob(glob) => glob.matches_within(id, budget).map(Some),
             Self::Regex(regex) => regex.matches(id, budget).map(Some),
             Self::List(names) | Self::Ids(names) => {
@@ -565,16 +819,24 @@ impl Node {
                 budget.spend(2 * u64::from(names.len().max(2).ilog2()))?;
                 Ok(Some(names.contains(id)))
             }
-            Self::Grain(pattern) => pattern.matches(id, grains, budget).map(Some),
+            Self::Grain(pattern) => {
+                pattern.matches((!is_own).then_some(id), grains, budget).map(Some)
+            }
+            Self::Subnet(subnet) => subnet.matches(grains, budget).map(Some),
             Self::Pillar(pattern) => {
-                pillar.map_or(Ok(None), |pillar| pattern.matches_pillar(pillar, budget))
+                pillar.map_or(Ok(None), |pillar| pattern.matches_pillar(pillar, !is_own, budget))
             }
         }
     }
 
     fn needs_pillar(&self) -> bool {
         match self {
-            Self::Glob(_) | Self::Ids(_) | Self::Regex(_) | Self::List(_) | Self::Grain(_) => false,
+            Self::Glob(_)
+            | Self::Ids(_)
+            | Self::Regex(_)
+            | Self::List(_)
+            | Self::Grain(_)
+            | Self::Subnet(_) => false,
             Self::Pillar(_) => true,
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_pillar),
             Self::Not(node) => node.needs_pillar(),
@@ -584,11 +846,16 @@ impl Node {
     fn needs_grains(&self) -> bool {
         match self {
             Self::Glob(_) | Self::Ids(_) | Self::Regex(_) | Self::List(_) => false,
-            Self::Grain(_) | Self::Pillar(_) => true,
+            Self::Grain(_) | Self::Pillar(_) | Self::Subnet(_) => true,
             Self::All(nodes) | Self::Any(nodes) => nodes.iter().any(Self::needs_grains),
             Self::Not(node) => node.needs_grains(),
         }
     }
+}
+
+/// Returns whether `text` begins with a key that `delimiter` separates from a pattern.
+fn has_key(text: &str, delimiter: &str) -> bool {
+    text.split_once(delimiter).is_some_and(|(key, _)| !key.is_empty())
 }
 
 /// Fails if the glob `text`, found at `position`, is longer than [`TARGET_GLOB_BYTES_MAX`].

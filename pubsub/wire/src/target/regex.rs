@@ -8,6 +8,7 @@ use super::budget::{Budget, OverBudget};
 use super::regex_cost::{self, ParseError, Subject};
 use super::{TargetError, truncate_for_message};
 use regex_automata::nfa::thompson::{self, NFA, State, WhichCaptures};
+use regex_automata::util::look::Look;
 use regex_automata::util::primitives::StateID;
 use regex_syntax::ast::ErrorKind;
 use regex_syntax::hir::translate::TranslatorBuilder;
@@ -103,7 +104,9 @@ impl Regex {
                     }
                     State::Dense(dense) => following.extend(dense.matches(text, at)),
                     State::Look { look, next } => {
-                        if nfa.look_matcher().matches(*look, text, at) {
+                        // In Python, `$` also matches before a final line break.
+                        let is_before_last_newline = *look == Look::End && text[at..] == *b"\n";
+                        if is_before_last_newline || nfa.look_matcher().matches(*look, text, at) {
                             pending.push(*next);
                         }
                     }

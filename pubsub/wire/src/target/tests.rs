@@ -6,12 +6,14 @@ use proptest::prelude::*;
 use serde_json::json;
 
 fn target(kind: TargetKind, expression: &str) -> Target {
-    Target { kind, expression: expression.into() }
+    Target::new(kind, expression)
 }
 
 fn grains() -> Map {
-    serde_json::from_value(json!({"os": "Debian", "roles": ["web"], "dc": {"region": "eu"}}))
-        .expect("an object")
+    serde_json::from_value(
+        json!({"os": "Debian", "roles": ["web"], "dc": {"region": "eu"}, "ipv4": ["10.1.2.3"]}),
+    )
+    .expect("an object")
 }
 
 /// Returns whether `matcher` selects a minion with this `id` and the test grains.
@@ -24,7 +26,7 @@ fn selects(matcher: &Matcher, id: &str) -> bool {
 /// Returns the ids that the target selects among four test minions, which all have the same grains.
 fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
     let matcher = target(kind, expression)
-        .matcher(&mut Budget::full())
+        .matcher(&Default::default(), &mut Budget::full())
         .unwrap_or_else(|error| panic!("{expression}: {error}"));
     let all = ["web-a", "web-b", "db-a", "db-b.example.org"];
     all.into_iter().filter(|id| selects(&matcher, id)).collect()
@@ -32,7 +34,7 @@ fn matched(kind: TargetKind, expression: &str) -> Vec<&'static str> {
 
 /// Returns the error message for an invalid target. Panics if the target compiles.
 fn error_message(kind: TargetKind, expression: &str) -> String {
-    match target(kind, expression).matcher(&mut Budget::full()) {
+    match target(kind, expression).matcher(&Default::default(), &mut Budget::full()) {
         Ok(matcher) => panic!("{expression:?} was taken as {matcher:?}"),
         Err(error) => error.to_string(),
     }
@@ -70,18 +72,24 @@ fn compound_operators_have_salts_precedence() {
         ("web-* and not *-a", vec!["web-b"]),
         ("web-* not *-a", vec!["web-b"]),
         ("not web-* and not *org", vec!["db-a"]),
-        ("not not web-a", vec!["web-a"]),
+        ("not ( not web-a )", vec!["web-a"]),
         // `and` binds tighter than `or`, and `not` tighter than both.
         ("web-a or db-* and *-a", vec!["web-a", "db-a"]),
         ("( web-a or db-* ) and *-a", vec!["web-a", "db-a"]),
-        ("(web-b or db-*) and *-a", vec!["db-a"]),
+        ("( web-b or db-* ) and *-a", vec!["db-a"]),
         ("not ( web-a or web-b )", vec!["db-a", "db-b.example.org"]),
         ("not web-a or web-a", vec!["web-a", "web-b", "db-a", "db-b.example.org"]),
         ("G@os:Debian and E@web-(a|b)$", vec!["web-a", "web-b"]),
-        ("(E@web-(a|b) and G@roles:web)", vec!["web-a", "web-b"]),
+        ("( E@web-(a|b) and G@roles:web )", vec!["web-a", "web-b"]),
         ("L@web-a,db-a and not G@dc:region:us", vec!["web-a", "db-a"]),
         ("G@dc:region:us or web-b", vec!["web-b"]),
-        ("((web-a))", vec!["web-a"]),
+        ("( ( web-a ) )", vec!["web-a"]),
+        ("web-* and G%@dc%region%eu", vec!["web-a", "web-b"]),
+        ("not G%@os%Debian", vec![]),
+        ("not G@dc:*:eu", vec![]),
+        ("web-a and P@os:(rocky|Deb.*)$", vec!["web-a"]),
+        ("web-a and S@10.0.0.0/8 and S@10.1.2.3 and not S@10.0.0.0/255.255.0.0", vec!["web-a"]),
+        ("S@::/0", vec![]),
         ("  web-a\tor\n web-b ", vec!["web-a", "web-b"]),
     ] {
         assert_eq!(matched(TargetKind::Compound, expression), expected, "{expression}");
@@ -97,7 +105,10 @@ fn only_targets_with_a_grain_term_need_grains() {
         (TargetKind::Compound, "web* and E@a or L@b", false),
     ] {
         assert_eq!(
-            target(kind, expression).matcher(&mut Budget::full()).expect(expression).needs_grains(),
+            target(kind, expression)
+                .matcher(&Default::default(), &mut Budget::full())
+                .expect(expression)
+                .needs_grains(),
             expected,
             "{expression}"
         );
@@ -115,7 +126,7 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
             [("id:web-a", true), ("id:db-a", false), ("id:name:db-a", false)]
         {
             let matcher = target(TargetKind::Grain, expression)
-                .matcher(&mut Budget::full())
+                .matcher(&Default::default(), &mut Budget::full())
                 .expect(expression);
             assert_eq!(
                 matcher.matches(&id, grains, &mut Budget::full()),
@@ -128,11 +139,13 @@ fn the_grain_id_is_the_real_id_whatever_the_minion_reports() {
 
 #[test]
 fn a_list_target_exposes_its_sorted_ids() {
-    let matcher = target(TargetKind::List, "b,a,b").matcher(&mut Budget::full()).expect("a list");
+    let matcher = target(TargetKind::List, "b,a,b")
+        .matcher(&Default::default(), &mut Budget::full())
+        .expect("a list");
     assert_eq!(matcher.literal_ids().map(Iterator::collect::<Vec<_>>), Some(vec!["a", "b"]));
     assert!(
         target(TargetKind::Glob, "a*")
-            .matcher(&mut Budget::full())
+            .matcher(&Default::default(), &mut Budget::full())
             .expect("a glob")
             .literal_ids()
             .is_none()
@@ -155,10 +168,22 @@ fn errors_give_the_position_and_a_remedy() {
         (Regex, "web(?!-a)", &["look-ahead", "not supported", "-C"]),
         (Regex, r"(a)\1", &["back-references", "not supported"]),
         (Regex, "(a{1000}){1000}", &["too expensive", "1024", "KiB of memory"]),
-        (Compound, "web* and P@os:Deb.*", &["P@", "position 10", "is not supported", "G@"]),
+        (Compound, "web* and P@os:(Deb", &["position 12", "unclosed group"]),
+        (Regex, "[[:alpha:]]", &["a class inside a class would have another meaning in Salt"]),
+        (Regex, "a*+", &["a quantifier after a quantifier or an anchor"]),
+        (Regex, r"a\z", &[r"an anchor such as \z or"]),
+        (Regex, "[a&&b]", &["an operation on classes"]),
+        (Compound, "not (web* or db*)", &["a space on both sides of each parenthesis"]),
+        (Compound, "not not web*", &["unexpected \"not\" at position 5"]),
+        (Compound, "not G%%@os%%Debian", &["unknown matcher G%%@"]),
+        (Grain, "a:::::::::::::::::b", &["more than 16 delimiters; match some of them with a"]),
         (Compound, "I@role:web", &["only jobs can be targeted by pillar"]),
-        (Compound, "S@10.0.0.0/8", &["S@", "is not supported"]),
-        (Compound, "N@group1", &["N@", "node group", "is not supported"]),
+        (
+            Compound,
+            "S@10.0.0.1/8",
+            &["invalid subnet", "first address of a network and its prefix length"],
+        ),
+        (Compound, "N@group1", &["unknown node group \"group1\"; define it in the setting"]),
         (Compound, "J@role", &["invalid pillar target", "use KEY:PATTERN"]),
         (Compound, "R@%cluster", &["R@", "is not supported"]),
         (Compound, "g@os:Debian", &["unknown matcher g@", "G@"]),
@@ -169,7 +194,7 @@ fn errors_give_the_position_and_a_remedy() {
         (Compound, "web* db*", &["\"db*\"", "position 6", "'and'"]),
         (Compound, "( web* or db*", &["position 1", "not closed"]),
         (Compound, "web* )", &["\")\"", "position 6"]),
-        (Compound, "()", &["\")\"", "position 2"]),
+        (Compound, "( )", &["\")\"", "position 3"]),
         (Compound, "not", &["incomplete after \"not\""]),
     ] {
         let message = error_message(kind, expression);
@@ -184,7 +209,7 @@ fn limits_on_depth_and_length_are_enforced() {
     let nested = |depth: usize| format!("{}web*{}", "( ".repeat(depth), " )".repeat(depth));
     assert!(
         target(TargetKind::Compound, &nested(TARGET_DEPTH_MAX))
-            .matcher(&mut Budget::full())
+            .matcher(&Default::default(), &mut Budget::full())
             .is_ok()
     );
 
@@ -197,7 +222,11 @@ fn limits_on_depth_and_length_are_enforced() {
     // The length of the whole target is limited.
     let names =
         |count: usize| (0..count).map(|n| format!("minion{n:05}")).collect::<Vec<_>>().join(",");
-    assert!(target(TargetKind::List, &names(5_000)).matcher(&mut Budget::full()).is_ok());
+    assert!(
+        target(TargetKind::List, &names(5_000))
+            .matcher(&Default::default(), &mut Budget::full())
+            .is_ok()
+    );
 
     let long = error_message(TargetKind::List, &names(6_000));
     assert!(long.contains("the target of ") && long.contains("65536"), "{long}");
@@ -205,17 +234,38 @@ fn limits_on_depth_and_length_are_enforced() {
     // A glob may have exactly the maximum length, but not one byte more.
     assert!(
         target(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX))
-            .matcher(&mut Budget::full())
+            .matcher(&Default::default(), &mut Budget::full())
             .is_ok()
     );
     assert!(error_message(TargetKind::Glob, &"a".repeat(TARGET_GLOB_BYTES_MAX + 1)).contains("-L"));
+}
 
-    // A long chain of `not` does not count as nesting.
-    assert!(
-        target(TargetKind::Compound, &format!("{}a", "not ".repeat(10_000)))
-            .matcher(&mut Budget::full())
-            .is_ok()
-    );
+#[test]
+fn a_delimiter_reaches_a_key_that_contains_a_colon() {
+    let with_delimiter = |kind, delimiter: &str| {
+        Target { delimiter: Some(delimiter.into()), ..target(kind, "a:b|5") }
+            .matcher(&NodeGroups::default(), &mut Budget::full())
+    };
+    let grains = Map::from_iter([("a:b".to_owned(), json!(5))]);
+    let id = MinionId::new("web-a").expect("an id");
+
+    let matcher = with_delimiter(TargetKind::Grain, "|").expect("it is valid");
+    assert_eq!(matcher.matches(&id, &grains, &mut Budget::full()), Ok(true));
+
+    for (kind, delimiter) in [(TargetKind::Grain, ""), (TargetKind::Compound, "|")] {
+        let error = with_delimiter(kind, delimiter).expect_err("it is invalid").to_string();
+        assert!(error.contains("applies only to grain and pillar targets"), "{error}");
+    }
+}
+
+#[test]
+fn only_trees_may_use_look_around() {
+    let groups = NodeGroups::default();
+    let target = target(TargetKind::Regex, "web(?!-a)");
+    let matcher = target.tree_matcher(&groups, &mut Budget::full()).expect("it is valid");
+
+    assert!(selects(&matcher, "web-b") && !selects(&matcher, "web-a"));
+    assert!(target.job_matcher(&groups, &mut Budget::full()).is_err());
 }
 
 #[test]
@@ -252,7 +302,7 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
         prop_oneof![
             inner.clone().prop_map(|(text, value)| (format!("not ( {text} )"), !value)),
             (inner.clone(), inner.clone())
-                .prop_map(|(a, b)| (format!("({} and {})", a.0, b.0), a.1 && b.1)),
+                .prop_map(|(a, b)| (format!("( {} and {} )", a.0, b.0), a.1 && b.1)),
             (inner.clone(), inner)
                 .prop_map(|(a, b)| (format!("( {} or {} )", a.0, b.0), a.1 || b.1)),
         ]
@@ -262,7 +312,7 @@ fn expressions() -> impl Strategy<Value = (String, bool)> {
 proptest! {
     #[test]
     fn no_string_makes_the_parser_panic(kind in kinds(), text in any::<String>()) {
-        if let Ok(matcher) = target(kind, &text).matcher(&mut Budget::full()) {
+        if let Ok(matcher) = target(kind, &text).matcher(&Default::default(), &mut Budget::full()) {
             selects(&matcher, "web-a");
         }
     }
@@ -271,7 +321,7 @@ proptest! {
     fn no_sequence_of_words_makes_the_parser_panic(
         text in "(not |and |or |\\( ?| ?\\)|G@os:[a-z*]{1,3} |E@w[.(|)]{0,3} |L@a,b |web\\* |\\[ |ä ){0,40}"
     ) {
-        if let Ok(matcher) = target(TargetKind::Compound, &text).matcher(&mut Budget::full()) {
+        if let Ok(matcher) = target(TargetKind::Compound, &text).matcher(&Default::default(), &mut Budget::full()) {
             selects(&matcher, "web-a");
         }
     }
@@ -279,7 +329,7 @@ proptest! {
     #[test]
     fn a_compound_target_evaluates_like_its_boolean_formula((text, expect) in expressions()) {
         let matcher = target(TargetKind::Compound, &text)
-            .matcher(&mut Budget::full())
+            .matcher(&Default::default(), &mut Budget::full())
             .map_err(|error| TestCaseError::fail(error.to_string()))?;
         prop_assert_eq!(selects(&matcher, "web-a"), expect, "{}", text);
     }

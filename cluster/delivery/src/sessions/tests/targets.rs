@@ -7,7 +7,7 @@ use saltern_wire::target::TargetKind;
 use saltern_wire::{Map, Value};
 
 fn compound(expression: impl Into<String>) -> Target {
-    Target { kind: TargetKind::Compound, expression: expression.into() }
+    Target::new(TargetKind::Compound, expression)
 }
 
 /// Builds a call that stores a mine value which only the minions matching `readers` may read.

@@ -35,7 +35,7 @@ pub fn gets_nothing_of_another(lab: &mut PillarLab) -> Result<()> {
     for (kind, expression) in
         [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
     {
-        let target = Target { kind, expression: expression.into() };
+        let target = Target::new(kind, expression);
         ensure_refused(
             &thief,
             Call::MineGet { target, function: "leak".into() },

@@ -46,7 +46,7 @@ pub(super) async fn run(
         .map(String::as_str)
         .filter(|pattern| MinionId::new(*pattern).is_ok())
         .collect();
-    let named = Target { kind: TargetKind::List, expression: ids.join(",") };
+    let named = Target::new(TargetKind::List, ids.join(","));
 
     // Set aside the ids of unknown minions, to be reported at the end. If there are only globs,
     // skip the lookup, because an empty list target is an error.

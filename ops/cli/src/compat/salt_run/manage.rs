@@ -5,7 +5,6 @@
 
 use super::RunnerArguments;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
-use saltern_client::query;
 use saltern_wire::api::{MinionList, MinionView, Presence};
 use saltern_wire::mine::MineEntry;
 use saltern_wire::target::glob::Glob;
@@ -114,17 +113,9 @@ pub async fn mine(
     let kind = arguments.take("tgt_type").unwrap_or_else(|| "glob".into());
     arguments.reject_unused()?;
 
-    let typed_target = Target {
-        kind: TargetKind::from_name(&kind).unwrap_or_default(),
-        expression: target.clone(),
-    };
-
-    // The API's name for Salt's `pcre` is `regex`.
-    let kind = match kind.as_str() {
-        "pcre" => "regex",
-        other => other,
-    };
-    let parameters = query(&[("kind", kind), ("target", &target), ("function", &function)]);
+    let kind = TargetKind::parse(&kind).map_err(|error| CliError::Usage(error.to_string()))?;
+    let typed_target = Target::new(kind, target.clone());
+    let parameters = crate::cli::target::mine_query(&typed_target, &function);
     let response = session.client.get("/v1/mine", &parameters).await?;
 
     let entries: Vec<MineEntry> = session.unwrap_response(response)?;

@@ -190,6 +190,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: READS_SECRETS,
     },
     Entry {
+        name: "match.search_by",
+        parameters: parameters!("lookup: any, tgt_type='compound', minion_id=None"),
+        runner: Runner::Engine,
+        flags: READS_SECRETS,
+    },
+    Entry {
         name: "network.calc_net",
         parameters: parameters!("ip_addr, netmask=None"),
         runner: Runner::Engine,
