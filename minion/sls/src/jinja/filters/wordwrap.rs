@@ -4,6 +4,7 @@ use super::add_filter;
 use crate::data::{python_str, template_error};
 use crate::jinja::methods::split_lines;
 use minijinja::Environment;
+use std::ops::Range;
 
 /// The options of the filter.
 struct Wrapping {
@@ -19,7 +20,13 @@ impl Wrapping {
     /// Wraps `paragraph`, which has no line breaks, and returns its lines.
     fn wrap(&self, paragraph: &str) -> Vec<String> {
         let characters: Vec<char> = paragraph.chars().collect();
-        let is_blank = |chunk: &[char]| chunk.iter().all(|c| c.is_whitespace());
+
+        // The rest of a long word is tested again for every line. A count of the visible characters before each position makes that test take constant time.
+        let mut visible_before = vec![0];
+        for (at, character) in characters.iter().enumerate() {
+            visible_before.push(visible_before[at] + usize::from(!character.is_whitespace()));
+        }
+        let is_blank = |chunk: &Range<usize>| visible_before[chunk.start] == visible_before[chunk.end];
 
         // The next chunk is at the end of this stack.
         let mut chunks = self.split(&characters);
@@ -32,7 +39,7 @@ impl Wrapping {
                 chunks.pop_if(|chunk| is_blank(chunk));
             }
 
-            let mut line: Vec<&[char]> = Vec::new();
+            let mut line: Vec<Range<usize>> = Vec::new();
             let mut free = self.width;
             while let Some(chunk) = chunks.pop_if(|chunk| chunk.len() <= free) {
                 free -= chunk.len();
@@ -42,9 +49,9 @@ impl Wrapping {
             // A chunk that fits on no line fills the rest of this one, or gets a line of its own.
             if let Some(long) = chunks.pop_if(|chunk| chunk.len() > self.width) {
                 if self.break_long_words {
-                    let (head, tail) = long.split_at(self.head_length(&long[..free]));
-                    line.push(head);
-                    chunks.push(tail);
+                    let split = long.start + self.head_length(&characters[long.start..][..free]);
+                    line.push(long.start..split);
+                    chunks.push(split..long.end);
                 } else if line.is_empty() {
                     line.push(long);
                 } else {
@@ -54,7 +61,7 @@ impl Wrapping {
 
             line.pop_if(|chunk| is_blank(chunk));
             if !line.is_empty() {
-                lines.push(line.into_iter().flatten().collect());
+                lines.push(line.into_iter().flat_map(|chunk| &characters[chunk]).collect());
             }
         }
         lines
@@ -68,8 +75,8 @@ impl Wrapping {
             .map_or(fits.len(), |at| at + 1)
     }
 
-    /// Splits `text` into the chunks between which a line may end.
-    fn split<'a>(&self, text: &'a [char]) -> Vec<&'a [char]> {
+    /// Returns the ranges of the chunks of `text` between which a line may end.
+    fn split(&self, text: &[char]) -> Vec<Range<usize>> {
         let is_space = |at: usize| matches!(text[at], ' ' | '\t');
         let mut chunks = Vec::new();
         let mut start = 0;
@@ -78,7 +85,7 @@ impl Wrapping {
                 || is_space(at - 1) != is_space(at)
                 || (self.break_on_hyphens && is_break_at_hyphen(text, at))
             {
-                chunks.push(&text[start..at]);
+                chunks.push(start..at);
                 start = at;
             }
         }
