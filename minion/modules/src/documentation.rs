@@ -15,7 +15,7 @@ macro_rules! pages {
 }
 
 static EXECUTION_PAGES: &[&str] = pages! { "functions":
-    alternatives archive cmd config cp cron defaults disk file git grains group hashutil log match
+    alternatives archive cmd config cp cron defaults disk file git grains group hashutil http log match
     mine network pillar pip pkg ps random saltutil service slsutil state status sys sysctl system
     test timezone user
 };

@@ -33,6 +33,7 @@ mod gem;
 mod git;
 pub mod grains;
 mod hosts;
+mod http;
 mod ini;
 pub mod interfaces;
 mod iptables;
@@ -96,10 +97,12 @@ const FUNCTIONS: &[&[Function]] = &[
     cp::FUNCTIONS,
     cron::FUNCTIONS,
     disk::FUNCTIONS,
+    file::FILTERS,
     file::FUNCTIONS,
     file::QUERIES,
     git::FUNCTIONS,
     grains::FUNCTIONS,
+    http::FUNCTIONS,
     network::FUNCTIONS,
     pip::FUNCTIONS,
     pkg::FUNCTIONS,

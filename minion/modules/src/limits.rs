@@ -10,6 +10,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::archive::LIMITS,
     crate::cmd::LIMITS,
     crate::file::LIMITS,
+    crate::http::LIMITS,
     crate::pkg::LIMITS,
     crate::slsutil::LIMITS,
 ];

@@ -15,6 +15,7 @@ pub(crate) mod content;
 mod decode;
 mod diff;
 mod directory;
+mod filters;
 mod find;
 mod functions;
 mod keyvalue;
@@ -30,6 +31,7 @@ mod replace;
 mod symlink;
 pub(crate) mod text;
 
+pub(crate) use filters::FILTERS;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;
 pub(crate) use ownership::Ownership;

@@ -71,7 +71,7 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         disk.usage file.basename file.check_hash file.contains file.contains_regex
         file.directory_exists file.dirname file.diskusage file.file_exists file.find file.get_gid
         file.get_group file.get_hash file.get_mode file.get_sum file.get_uid file.get_user
-        file.gid_to_group file.grep file.group_to_gid file.is_link file.join file.normpath
+        file.gid_to_group file.grep file.group_to_gid file.is_link file.is_bin_file file.is_empty file.is_text_file file.list_files file.join file.normpath
         file.path_exists_glob file.read file.readdir file.readlink file.search file.stats
         file.uid_to_user file.user_to_uid group.getent group.info pkg.file_list pkg.list_pkgs
         pkg.list_repos pkg.owner pkg.version pkg.version_cmp ps.boot_time ps.cpu_percent

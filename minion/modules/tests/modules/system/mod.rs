@@ -4,6 +4,7 @@
 mod accounts;
 mod alternatives;
 mod downloads;
+mod http;
 mod ps_and_disk;
 mod refusals;
 mod repositories;

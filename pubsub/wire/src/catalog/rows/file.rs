@@ -277,6 +277,30 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::StrictlyReadOnly],
     },
     Entry {
+        name: "file.is_bin_file",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.is_empty",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.is_text_file",
+        parameters: parameters!("path, blocksize=512"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.list_files",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
         name: "file.normpath",
         parameters: parameters!("path"),
         runner: Runner::Module,

@@ -15,6 +15,7 @@ mod engine;
 mod file;
 mod git;
 mod grains;
+mod http;
 mod mine;
 mod network;
 mod pip;
@@ -45,6 +46,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     file::ROWS,
     git::ROWS,
     grains::ROWS,
+    http::ROWS,
     mine::ROWS,
     network::ROWS,
     pip::ROWS,
