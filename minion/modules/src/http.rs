@@ -18,10 +18,29 @@ pub(crate) const FUNCTIONS: &[Function] =
 
 pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&[
-        "auth", "backend", "cert", "cookie_format", "cookie_jar", "cookies", "data_file",
-        "data_render", "data_renderer", "decode_out", "formdata", "formdata_fieldname",
-        "formdata_filename", "header_file", "header_render", "header_renderer", "headers_out",
-        "opts", "persist_session", "session_cookie_jar", "template_dict", "test_url", "text_out",
+        "auth",
+        "backend",
+        "cert",
+        "cookie_format",
+        "cookie_jar",
+        "cookies",
+        "data_file",
+        "data_render",
+        "data_renderer",
+        "decode_out",
+        "formdata",
+        "formdata_fieldname",
+        "formdata_filename",
+        "header_file",
+        "header_render",
+        "header_renderer",
+        "headers_out",
+        "opts",
+        "persist_session",
+        "session_cookie_jar",
+        "template_dict",
+        "test_url",
+        "text_out",
     ])
     .of_functions(&["http.query"]),
     Limit::config(&["ca_bundle", "cert", "proxy_host"]).of_functions(&["http.query"]),
@@ -306,7 +325,9 @@ fn to_value(response: &Response, args: &Args) -> Result<Value, FunctionError> {
                 let data = serde_json::from_str::<Value>(&body);
                 value["dict"] = data.map_err(|cause| invalid(cause.to_string()))?;
             }
-            "yaml" => value["dict"] = from_yaml(&body).map_err(|cause| invalid(cause.to_string()))?,
+            "yaml" => {
+                value["dict"] = from_yaml(&body).map_err(|cause| invalid(cause.to_string()))?
+            }
             other => return Err(invalid(format!("'{other}' is not one of json, yaml and plain"))),
         }
     }

@@ -11,23 +11,7 @@ use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
-pub const FOREIGN_FILTERS: [&str; 15] = [
-    "dns_check",
-    "file_hashsum",
-    "filter_by_networks",
-    "gen_mac",
-    "get_uid",
-    "http_query",
-    "is_bin_file",
-    "is_empty",
-    "is_text_file",
-    "list_files",
-    "mac_str_to_bytes",
-    "rand_str",
-    "random_hash",
-    "random_sample",
-    "xml",
-];
+pub const FOREIGN_FILTERS: [&str; 1] = ["dns_check"];
 
 /// An SLS file to render: its name, location, text and extra template variables.
 #[derive(Debug, Clone, Copy)]
@@ -98,26 +82,33 @@ impl Renderer {
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
     for name in FOREIGN_FILTERS {
         environment.add_filter(name, move |mut values: Rest<Value>, named: Kwargs| {
-            let host = current_host()?;
-            let function = format!("__filter__.{name}");
-            if !host.has_function(&function) {
-                return Err(Error::not_built_in(Feature::Other, format!("the filter '{name}'"))
-                    .into_jinja());
-            }
-
-            // Call the host with the arguments as JSON, and track any secrets that went into the
-            // result.
             values.push(named.into());
-            let given = Arguments::from_values(&values);
-            let arguments = given.positional.iter().map(to_json).collect();
-            let keywords =
-                given.keywords.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
-            let returned = host
-                .call(Invocation { function, arguments, keywords })
-                .map_err(Error::into_jinja)?;
-            let result = from_json(&returned, false);
-            secrets::track_derived(None, &values, &result);
-            Ok(result)
+            call_filter(name, &values)
         });
     }
+}
+
+/// Runs the filter `name` in stock Salt. `values` are the filtered value and the filter's arguments. Fails if stock Salt is not available.
+pub(super) fn call_filter(name: &str, values: &[Value]) -> Result<Value, minijinja::Error> {
+    let host = current_host()?;
+    let function = format!("__filter__.{name}");
+    if !host.has_function(&function) {
+        return Err(
+            Error::not_built_in(Feature::Other, format!("the filter '{name}'")).into_jinja()
+        );
+    }
+
+    let returned = host.call(invocation(function, values)).map_err(Error::into_jinja)?;
+    let result = from_json(&returned, /* ordered */ false);
+    secrets::track_derived(None, values, &result);
+    Ok(result)
+}
+
+/// Returns the call of `function` with minijinja's argument list `values`.
+pub(super) fn invocation(function: String, values: &[Value]) -> Invocation {
+    let given = Arguments::from_values(values);
+    let arguments = given.positional.iter().map(to_json).collect();
+    let keywords =
+        given.keywords.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
+    Invocation { function, arguments, keywords }
 }

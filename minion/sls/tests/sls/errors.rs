@@ -182,7 +182,8 @@ fn an_error_keeps_its_kind_through_the_template_engine() {
         ("{% include 'lib' %}", ErrorKind::MissingSecret),
         ("{{ salt['lvm.version']() }}", ErrorKind::NeedsBridge(Feature::Function)),
         ("#!py\n", ErrorKind::NeedsBridge(Feature::Renderer)),
-        ("{{ 'a' | gen_mac }}", ErrorKind::NeedsBridge(Feature::Other)),
+        ("{{ 'a' | dns_check(80) }}", ErrorKind::NeedsBridge(Feature::Other)),
+        ("{{ '/etc' | list_files }}", ErrorKind::NeedsBridge(Feature::Other)),
     ] {
         assert_eq!(error_of(source).kind, kind, "{source}");
     }

@@ -130,3 +130,38 @@ fn ifelse_returns_the_value_of_the_first_matching_target() {
         ("ifelse(1, 2, 3)", "a condition of ifelse must be a target or a boolean"),
     ]);
 }
+
+#[test]
+fn the_filters_for_xml_networks_files_and_random_values_reject_invalid_input() {
+    check_errors(&[
+        ("'a'|xml", "the filter xml needs a dictionary whose key names the root element"),
+        ("{'a': none}|xml", "of the filter xml needs a string, a number or a dictionary"),
+        ("{'1': 1}|xml", "is not a valid name for the filter xml"),
+        (r"{'a': '\u0001'}|xml", "the filter xml cannot write a control character"),
+        ("[]|filter_by_networks(['10.0.0.1/8'])", "has host bits set; write it as 10.0.0.0/8"),
+        ("['a']|filter_by_networks([])", "filter_by_networks needs IP addresses"),
+        ("'a'|mac_str_to_bytes", "mac_str_to_bytes needs a MAC address"),
+        ("[1]|is_empty", "the filter is_empty needs a string"),
+        ("[1]|random_shuffle(1)", "the seed of random_sample and random_shuffle must be a string"),
+        ("{}|random_shuffle", "random_sample and random_shuffle need a list"),
+        ("[1]|random_sample(2)", "the size of random_sample must be from 0 to the number of items"),
+        ("'a'|random_hash", "the filter random_hash needs a non-negative integer"),
+    ]);
+}
+
+#[test]
+fn xml_rejects_data_that_is_nested_too_deeply() {
+    let source = "{% set n = namespace(data=1) %}\
+                  {% for _ in range(110) %}{% set n.data = {'a': n.data} %}{% endfor %}\
+                  {{ n.data|xml }}";
+    let error = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED).expect_err("too deep");
+    assert!(error.to_string().contains("cannot write data that is nested more than"), "{error}");
+}
+
+/// This would take hours if each line read the rest of the word.
+#[test]
+fn wordwrap_takes_linear_time_for_a_long_run_of_non_breaking_spaces() {
+    let source = "{{ ('a' ~ '\u{a0}' * 500000 ~ 'b')|wordwrap(1) }}";
+    let text = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED);
+    assert_eq!(text.as_deref(), Ok("a\nb"));
+}

@@ -91,3 +91,17 @@ fn a_module_and_the_renderer_give_the_same_result() {
         );
     }
 }
+
+#[test]
+fn filters_read_the_host_through_execution_functions() {
+    let sandbox = sandbox();
+    let filters = "['root'|get_uid, 'nonesuch'|get_uid, '/bin/sh'|is_bin_file, \
+                   '/etc/passwd'|is_text_file, '/etc/passwd'|is_empty, '/nonesuch'|list_files, \
+                   '/etc/passwd'|file_hashsum('md5')|length, 'http://a'|http_query(test=true)]";
+    sandbox.write("salt/filters.sls", &format!("a: {{{{ {filters}|tojson }}}}"));
+
+    assert_eq!(
+        sandbox.call("slsutil.renderer salt://filters.sls"),
+        json!({"a": [0, null, true, true, false, ["/nonesuch"], 32, {}]})
+    );
+}

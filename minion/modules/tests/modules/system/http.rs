@@ -49,7 +49,8 @@ fn a_query_sends_its_method_parameters_headers_and_credentials() {
 
 #[test]
 fn a_query_refuses_what_it_cannot_send_or_return() {
-    let host = host("Debian", r"echo a >srv/text; printf '\377' >srv/bytes; truncate -s 65M srv/big");
+    let host =
+        host("Debian", r"echo a >srv/text; printf '\377' >srv/bytes; truncate -s 65M srv/big");
     let (url, _requests) = host.serve();
 
     host.assert_call_fails("http.query file:///etc/passwd", "the url must begin with http://");
@@ -67,7 +68,8 @@ fn a_query_refuses_what_it_cannot_send_or_return() {
 
 #[test]
 fn the_functions_of_filters_describe_files() {
-    let script = r"mkdir -p d/e; : >d/empty; echo a >d/text; printf 'a\0' >d/e/binary; ln -s .. d/e/up";
+    let script =
+        r"mkdir -p d/e; : >d/empty; echo a >d/text; printf 'a\0' >d/e/binary; ln -s .. d/e/up";
     let host = host("Debian", script);
 
     assert_calls_return(

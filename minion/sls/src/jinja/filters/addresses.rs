@@ -2,7 +2,9 @@
 //! module `ipaddress` does.
 
 use super::{Arguments, Result, add_filter};
-use crate::data::{Value, ValueKind, items, list_of, template_error};
+use crate::data::{
+    Value, ValueKind, items, iterate, list_of, map_of, pairs, python_str, template_error,
+};
 use crate::jinja::secrets::track_derived;
 use ipnet::IpNet;
 use minijinja::Environment;
@@ -196,6 +198,64 @@ pub(super) fn register(environment: &mut Environment<'_>) {
             wrap(value)
         }
     });
+
+    add_filter(environment, &["filter_by_networks"], filter_by_networks);
+    add_filter(environment, &["mac_str_to_bytes"], |value, _| {
+        let text = python_str(&value);
+        let digits = match text.chars().nth(2) {
+            Some(separator) if text.len() == 17 => text.replace(separator, ""),
+            Some(_) | None => text,
+        };
+        let bytes = hex::decode(digits).ok().filter(|bytes| bytes.len() == 6);
+        bytes.map(Value::from_bytes).ok_or_else(|| {
+            template_error("mac_str_to_bytes needs a MAC address, such as 00:11:22:aa:bb:cc")
+        })
+    });
+}
+
+/// Keeps the addresses that are in the argument `networks`, in a list or in each list of a map. As in Salt, an address appears once for each network that contains it.
+fn filter_by_networks(value: Value, arguments: &Arguments) -> Result {
+    let given = arguments.required(0, "networks")?;
+    if given.is_none() {
+        return Ok(value);
+    }
+
+    let mut networks = Vec::new();
+    for network in iterate(&given)? {
+        let network = parse_subnet(&python_str(&network))?;
+        if network != network.trunc() {
+            return Err(template_error(format!(
+                "the network {network} has host bits set; write it as {}",
+                network.trunc()
+            )));
+        }
+        networks.push(network);
+    }
+
+    let select = |addresses: &Value| -> Result {
+        let mut selected = Vec::new();
+        for item in iterate(addresses)? {
+            let Some(address) = Address::from_value(&item).filter(|address| !address.has_prefix)
+            else {
+                return Err(template_error(format!(
+                    "filter_by_networks needs IP addresses, not '{item}'"
+                )));
+            };
+            let containing =
+                networks.iter().filter(|network| network.contains(&address.net.addr()));
+            selected.extend(containing.map(|_| item.clone()));
+        }
+        Ok(list_of(selected))
+    };
+
+    if value.kind() != ValueKind::Map {
+        return select(&value);
+    }
+    let mut entries = Vec::new();
+    for (interface, addresses) in pairs(&value) {
+        entries.push((interface, select(&addresses)?));
+    }
+    Ok(map_of(entries))
 }
 
 /// Parses an IP network or a single address, and fails with a template error if `text` is neither.

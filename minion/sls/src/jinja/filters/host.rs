@@ -1,17 +1,29 @@
-//! Filters that need the [`Host`] for the time, for random numbers or to find a program.
+//! Filters that need the [`Host`] for the time, for random numbers or to read the machine.
+//!
+//! A filter reads the machine only through an execution function. It is therefore subject to the same rules as a call of that function in a template.
 
 use super::{Arguments, Result, add_filter};
-use crate::data::{Value, from_json, iterate, list_of, python_str, template_error};
+use crate::data::{Value, from_json, iterate, python_str, template_error};
 use crate::error::Error;
-use crate::jinja::{Host, current_host};
+use crate::jinja::{Host, current_host, current_renderer, foreign};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
 use jiff::{Timestamp, Zoned};
 use minijinja::Environment;
+use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
 
-/// Registers the filters that depend on the rendering machine: date formatting, random choices and
-/// `which`.
+/// The filters that pass their value and their arguments to an execution function, with that function.
+const FUNCTION_FILTERS: [(&str, &str); 6] = [
+    ("file_hashsum", "file.get_hash"),
+    ("http_query", "http.query"),
+    ("is_bin_file", "file.is_bin_file"),
+    ("is_empty", "file.is_empty"),
+    ("is_text_file", "file.is_text_file"),
+    ("list_files", "file.list_files"),
+];
+
+/// Registers the filters that depend on the rendering machine: its time, its files and its users.
 pub(super) fn register(environment: &mut Environment<'_>) {
     // Registers a filter that gets the host of the current rendering as its first argument.
     let mut add_host_filter =
@@ -34,19 +46,6 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         random_string(host, &Arguments::from_values(&[value]))
     });
 
-    add_host_filter(&["random_shuffle"], |host, value, arguments| {
-        if arguments.truthy(0, "seed").is_some() {
-            return Err(template_error(
-                "random_shuffle with a seed is not supported, because it needs Python's random \
-                 generator; remove the seed",
-            ));
-        }
-
-        let mut items = iterate(&value)?;
-        items.sort_by_cached_key(|_| host.random());
-        Ok(list_of(items))
-    });
-
     add_host_filter(&["which"], |host, value, _| {
         let call = Invocation {
             function: "cmd.which".into(),
@@ -56,6 +55,47 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let ordered = false;
         Ok(from_json(&host.call(call).map_err(Error::into_jinja)?, ordered))
     });
+
+    add_filter(environment, &["get_uid"], |value, _| {
+        let uid = call_function("get_uid", "file.user_to_uid", &[value])?;
+        // The function returns an empty string for an unknown user.
+        Ok(if uid.is_integer() { uid } else { Value::from(()) })
+    });
+
+    for (filter, function) in FUNCTION_FILTERS {
+        environment.add_filter(filter, move |mut values: Rest<Value>, named: Kwargs| {
+            values.push(named.into());
+            call_function(filter, function, &values)
+        });
+    }
+}
+
+/// Runs the execution function that implements `filter`. `values` are the filtered value and the filter's arguments.
+///
+/// A master has none of these functions. It passes the filter to stock Salt if the bridge is enabled, and fails otherwise.
+fn call_function(filter: &str, function: &str, values: &[Value]) -> Result {
+    let Some(text) = values.first().and_then(Value::as_str) else {
+        return Err(template_error(format!("the filter {filter} needs a string")));
+    };
+
+    let host = current_host()?;
+    if !host.has_function(function) {
+        return foreign::call_filter(filter, values);
+    }
+
+    let mut call = foreign::invocation(function.into(), values);
+    // Unlike the filter, `file.get_hash` would take a leading `~` for a home directory.
+    if function == "file.get_hash" && text.starts_with('~') {
+        call.arguments[0] = format!("./{text}").into();
+    }
+    if let Some(renderer) = current_renderer() {
+        host.needs_salt(&renderer.0.minion, function, &|| call.clone())
+            .map_err(Error::into_jinja)?;
+    }
+
+    let returned =
+        host.call(call).map_err(|cause| cause.with_context(&format!("{filter}: ")).into_jinja())?;
+    Ok(from_json(&returned, /* ordered */ false))
 }
 
 /// Formats `time` as Python's `strftime` does. Fails if `format` is invalid.

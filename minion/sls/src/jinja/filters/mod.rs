@@ -9,8 +9,10 @@ mod maps;
 mod numbers;
 mod patterns;
 mod pprint;
+mod random;
 mod strings;
 mod wordwrap;
+mod xml;
 
 pub(super) use addresses::parse_subnet;
 pub(super) use hashes::digest;
@@ -48,8 +50,10 @@ pub(super) fn register_all(environment: &mut Environment<'_>) {
     numbers::register(environment);
     patterns::register(environment);
     pprint::register(environment);
+    random::register(environment);
     strings::register(environment);
     wordwrap::register(environment);
+    xml::register(environment);
 }
 
 /// Registers `apply` as a filter under each of `names`. Templates may pass its arguments by

@@ -26,7 +26,8 @@ impl Wrapping {
         for (at, character) in characters.iter().enumerate() {
             visible_before.push(visible_before[at] + usize::from(!character.is_whitespace()));
         }
-        let is_blank = |chunk: &Range<usize>| visible_before[chunk.start] == visible_before[chunk.end];
+        let is_blank =
+            |chunk: &Range<usize>| visible_before[chunk.start] == visible_before[chunk.end];
 
         // The next chunk is at the end of this stack.
         let mut chunks = self.split(&characters);

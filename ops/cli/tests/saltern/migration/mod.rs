@@ -27,7 +27,7 @@ fn uses_of_python_are_reported_before_anything_runs_if_the_bridge_is_off() {
 
     let expected = [
         "shop/map.jinja:1: the execution function 'shop.sign'",
-        "shop/sign:2: the filter 'is_text_file'",
+        "shop/sign:2: the filter 'dns_check'",
         "shop/init.sls:5: the state function 'till.present' of _states/till.py:1",
         "shop/init.sls:12: the template engine 'py'",
         "shop/init.sls:14: the execution function 'shop.is_open'",
