@@ -191,6 +191,14 @@ impl RenderHost {
         })?;
         let target = Target::new(kind, argument(call, first, "tgt")?);
         let function = argument(call, first + 1, "fun")?;
+        let exclude_minion = call.keywords.get("exclude_minion").or(call.arguments.get(first + 3));
+        if function.contains(',') || exclude_minion.is_some_and(|value| *value != false) {
+            return Err(
+                "mine.get supports neither several functions nor exclude_minion in pillar \
+                        templates; call it once for each function, and filter its result"
+                    .into(),
+            );
+        }
 
         // Find the minions that match the target.
         let tables = self.master.tables();

@@ -83,12 +83,14 @@ async fn dispatch(
         "mine.update" => mine_update(loop_handle, context, args).await,
         "mine.delete" => mine_delete(loop_handle, args).await,
         "mine.flush" => mine_flush(loop_handle).await,
-        "mine.get" => mine_get(loop_handle, args).await,
+        "mine.get" => mine_get(loop_handle, context, args).await,
         "mine.valid" => mine_valid(loop_handle, context).await,
         "saltutil.running" => running(loop_handle).await,
         "status.refusals" => {
             Ok(Value::Object(loop_handle.request(LoopRequest::Refusals).await?).into())
         }
+        "saltutil.is_running" => is_running(loop_handle, args).await,
+        "saltutil.kill_all_jobs" | "saltutil.term_all_jobs" => kill_all_jobs(loop_handle).await,
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB => kill_job(loop_handle, call).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
@@ -264,17 +266,48 @@ async fn mine_flush(loop_handle: &LoopHandle) -> FunctionResult {
     report_mine_values(loop_handle, names.into_iter().map(|name| (name, None)).collect()).await
 }
 
-/// Implements `mine.get`: fetches the mine values of one function for all targeted minions from a
-/// master.
-async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
+/// Implements `mine.get`: fetches the mine values of the targeted minions from a master. The values
+/// of several functions are grouped by function.
+async fn mine_get(loop_handle: &LoopHandle, context: &Context, args: &Args) -> FunctionResult {
     let expression = args.required_text("tgt")?;
-    let function = args.required_text("fun")?;
+    let is_list = args.get("fun").is_some_and(Value::is_array);
+    let functions: std::collections::BTreeSet<String> = if is_list {
+        args.texts("fun")?.into_iter().collect()
+    } else {
+        args.required_text("fun")?.split(',').map(Into::into).collect()
+    };
+    let excludes_own = args.flag("exclude_minion", false)?;
 
     let type_name = args.text("tgt_type")?;
     let kind = TargetKind::parse(type_name.as_deref().unwrap_or("glob"))
         .map_err(|error| ArgumentError(format!("invalid tgt_type: {error}")))?;
 
-    let call = Call::MineGet { target: Target::new(kind, expression), function };
+    let target = Target::new(kind, expression);
+    let is_grouped = is_list || functions.len() > 1;
+    let mut grouped = Map::new();
+    for function in functions {
+        let mut values = mine_values(loop_handle, target.clone(), function.clone()).await?;
+        if excludes_own {
+            values.shift_remove(context.id.as_str());
+        }
+
+        if !is_grouped {
+            return Ok(Value::Object(values).into());
+        }
+        if !values.is_empty() {
+            grouped.insert(function, values.into());
+        }
+    }
+    Ok(Value::Object(grouped).into())
+}
+
+/// Fetches the mine values of `function` for the minions that `target` matches, by minion id.
+async fn mine_values(
+    loop_handle: &LoopHandle,
+    target: Target,
+    function: String,
+) -> Result<Map, FunctionError> {
+    let call = Call::MineGet { target, function };
     let CallResponse::Mine(entries) = loop_handle
         .request(|reply| LoopRequest::Master(call, reply))
         .await?
@@ -286,9 +319,7 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
         ));
     };
 
-    let values: Map =
-        entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
-    Ok(Value::Object(values).into())
+    Ok(entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect())
 }
 
 /// Implements `mine.valid`: lists the configured mine functions that are available, with their
@@ -337,6 +368,40 @@ fn jid(args: &Args) -> Result<JobId, FunctionError> {
 async fn running(loop_handle: &LoopHandle) -> FunctionResult {
     let jobs = loop_handle.request(LoopRequest::Running).await?;
     Ok(Value::Array(jobs.iter().map(describe).collect()).into())
+}
+
+/// Implements `saltutil.is_running`: lists the running jobs whose function matches a glob.
+async fn is_running(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
+    let glob = saltern_wire::target::Glob::new(&args.required_text("fun")?);
+    let jobs = loop_handle.request(LoopRequest::Running).await?;
+    let matching = jobs.iter().filter(|spec| glob.matches(&spec.function));
+    Ok(Value::Array(matching.map(describe).collect()).into())
+}
+
+/// Implements `saltutil.kill_all_jobs` and `saltutil.term_all_jobs`. Jobs of these two functions are
+/// spared, so that the call does not kill itself.
+///
+/// Fails if a job cannot be killed, after it has tried all of them.
+async fn kill_all_jobs(loop_handle: &LoopHandle) -> FunctionResult {
+    let mut messages = Vec::new();
+    let mut failures = Vec::new();
+    for JobSpec { jid, function, .. } in loop_handle.request(LoopRequest::Running).await? {
+        if matches!(function.as_str(), "saltutil.kill_all_jobs" | "saltutil.term_all_jobs") {
+            continue;
+        }
+
+        match loop_handle.request(|reply| LoopRequest::Kill(jid, reply)).await? {
+            Ok(Some(pid)) => messages.push(format!("Signal 15 sent to job {jid} at pid {pid}")),
+            Ok(None) => {}
+            Err(reason) => failures.push(reason),
+        }
+    }
+
+    if failures.is_empty() {
+        Ok(Value::from(messages).into())
+    } else {
+        Err(FunctionError::Failed(failures.join("\n")))
+    }
 }
 
 async fn find_job(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {

@@ -2,12 +2,48 @@
 
 use super::keys::MinionKeys;
 use super::salt;
+use saltern_sls::data::from_json;
 use saltern_states::StateSettings;
-use saltern_wire::Value;
 use saltern_wire::target::NodeGroups;
+use saltern_wire::{Map, Value};
 use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
+
+/// The options of Salt's minion and state engine that Saltern does not implement. They must not be
+/// switched on in `salt_options`, because nothing would obey them.
+const UNSUPPORTED_OPTIONS: [&str; 20] = [
+    "beacons",
+    "disable_modules",
+    "disable_states",
+    "env_order",
+    "jinja_lstrip_blocks",
+    "jinja_trim_blocks",
+    "lock_saltenv",
+    "master_tops_first",
+    "module_executors",
+    "pillarenv_from_saltenv",
+    "renderer_blacklist",
+    "renderer_whitelist",
+    "return",
+    "schedule",
+    "snapper_states",
+    "state_events",
+    "state_top_saltenv",
+    "sudo_user",
+    "whitelist_modules",
+    "whitelist_state_modules",
+];
+
+/// Returns the name of the first of Salt's `options` whose value Saltern would not obey.
+fn unsupported_option(options: &Map) -> Option<&String> {
+    let is_unsupported = |name: &str, value: &Value| match name {
+        "top_file_merging_strategy" => value != "merge",
+        "mine_enabled" | "autoload_dynamic_modules" => *value == false,
+        _ => UNSUPPORTED_OPTIONS.contains(&name) && from_json(value, false).is_true(),
+    };
+    options.iter().find(|(name, value)| is_unsupported(name, value)).map(|(name, _)| name)
+}
 
 /// Builds the settings for state runs from the configuration `keys`.
 ///
@@ -37,6 +73,10 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
 
     let nodegroups = NodeGroups::from(keys.nodegroups.clone().unwrap_or_default());
     nodegroups.check().map_err(|error| ("nodegroups", error.to_string()))?;
+
+    if let Some(name) = keys.salt_options.as_ref().and_then(unsupported_option) {
+        return Err(("salt_options", format!("the option `{name}` is not supported; remove it")));
+    }
 
     // These keys reach the state engine as Salt options, under their own names.
     let options = [

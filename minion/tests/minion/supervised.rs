@@ -111,7 +111,7 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
         let waits = root.path().join("waits");
         let sls = format!(
             "quiet: test.nop\nchanged: test.succeed_with_changes\nfailed: test.fail_without_changes\n\
-             endless: {{cmd.run: [name: 'touch {}; sleep 600']}}",
+             endless: {{cmd.run: [name: 'touch {}; sleep 600', order: last]}}",
             waits.display()
         );
         let job = cluster.job("state.template_str", vec![json!(sls)]);

@@ -91,6 +91,10 @@ impl High {
         };
 
         for (name, list) in body.arguments() {
+            if self.disabled_requisites.contains(&name) {
+                continue;
+            }
+
             if let Some(requisite) =
                 name.strip_suffix("_in").filter(|name| REVERSIBLE_REQUISITES.contains(name))
             {

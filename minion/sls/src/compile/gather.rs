@@ -28,17 +28,23 @@ impl High {
     /// Returns the declarations of an already rendered `document` that is not a file of the tree,
     /// and of everything that it includes from `environment`.
     ///
+    /// `sls` is the path of the file on the host from which the document comes, if there is one. As
+    /// in Salt, only the states of a file run in the order of their declaration.
+    ///
     /// Fails with all errors found if an include is missing or does not render, or if a declaration
     /// is malformed or repeats an ID.
     pub fn from_document(
         renderer: &Renderer,
         environment: &str,
+        sls: Option<&str>,
         document: &Document,
     ) -> Result<Self, Vec<Error>> {
         let mut collector = HighCollector::new(renderer);
+        collector.numbers_states &= sls.is_some();
+        let sls = sls.unwrap_or_default().into();
         let result = collector.add_document(
             document,
-            &Declaration { environment: environment.into(), ..Declaration::default() },
+            &Declaration { sls, environment: environment.into(), ..Declaration::default() },
         );
         collector.errors.extend(result.err());
         collector.finish()
@@ -66,6 +72,8 @@ struct HighCollector<'a> {
     seen: HashSet<(String, String)>,
     /// The `order` for the next state that does not set its own.
     next_order: i64,
+    /// Whether states without an `order` get one (`state_auto_order`).
+    numbers_states: bool,
     errors: Vec<Error>,
 }
 
@@ -76,6 +84,7 @@ impl<'a> HighCollector<'a> {
             high: High::default(),
             seen: HashSet::new(),
             next_order: FIRST_ORDER,
+            numbers_states: renderer.option("state_auto_order") != Value::from(false),
             errors: Vec::new(),
         }
     }
@@ -174,6 +183,10 @@ impl<'a> HighCollector<'a> {
                 ..SlsSelection::default()
             };
             self.include(&selection, &included_from);
+        }
+
+        if !self.numbers_states {
+            return Ok(());
         }
 
         // Number this file's states only now, so that the included states run first.

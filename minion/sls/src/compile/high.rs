@@ -1,7 +1,7 @@
 //! State declarations in the form in which SLS files contain them. Salt calls this the high data.
 
 use super::low::{Low, State};
-use super::requisite::is_forward_requisite;
+use super::requisite::{is_forward_requisite, is_requisite};
 use crate::data::{Value, ValueKind, fnmatch, get, items, list_of, map_of, pairs, python_str};
 use crate::error::{Error, SourceLocation};
 use indexmap::IndexMap;
@@ -19,6 +19,10 @@ pub struct High {
     /// The state modules used in this run that may react to `watch`, as reported by the program
     /// that embeds the state engine.
     pub(super) watch_modules: Vec<String>,
+    /// The names of the requisites that the run ignores.
+    pub(super) disabled_requisites: Vec<String>,
+    /// The globs of the state functions whose states are left out of the run.
+    disabled_functions: Vec<String>,
 }
 
 /// The declaration of one state ID, which holds at most one state for each module.
@@ -48,13 +52,37 @@ impl High {
         self.exclusions.extend(items(exclusions));
     }
 
+    /// Makes the run ignore the requisites `names`, such as `require` or `watch_in`, as Salt's option
+    /// `disabled_requisites` does. That option has no effect on `listen`.
+    pub fn disable_requisites(&mut self, names: Vec<String>) {
+        self.disabled_requisites = names;
+        self.disabled_requisites.retain(|name| is_requisite(name) && !name.starts_with("listen"));
+    }
+
+    /// Leaves out the states whose function, such as `pkg.installed`, matches one of `globs`.
+    pub fn disable_functions(&mut self, globs: Vec<String>) {
+        self.disabled_functions = globs;
+    }
+
     /// Compiles the declarations into the ordered states of a run.
     ///
     /// Fails with all errors of the first stage that has any. Examples are a malformed state, an
     /// `extend` or a requisite that refers to no state, and a cycle of requisites.
     pub fn compile(mut self) -> Result<Low, Vec<Error>> {
         self.resolve()?;
-        Low::order(self.states())
+
+        let is_enabled = |state: &State| {
+            let function = state.full_function();
+            !self.disabled_functions.iter().any(|glob| fnmatch(glob, &function))
+        };
+        let without_disabled_requisites = |mut state: State| {
+            if !self.disabled_requisites.is_empty() {
+                state.downgrade_watch();
+                state.chunk.retain(|name, _| !self.disabled_requisites.contains(name));
+            }
+            state
+        };
+        Low::order(self.states().filter(is_enabled).map(without_disabled_requisites))
     }
 
     /// Returns the states in the declarations, without sorting them or checking their requisites.

@@ -70,8 +70,16 @@ impl Low {
             Ok(())
         }))?;
 
-        Ok(Self { states: graph.states.into_iter().map(Arc::new).collect(), steps, listeners })
+        let missing_listen_targets = graph.missing_listen_targets();
+        let states = graph.states.into_iter().map(Arc::new).collect();
+        Ok(Self { states, steps, listeners, missing_listen_targets })
     }
+}
+
+/// Returns whether a `listen` for `target` of `module` that matches no state fails at the end of the
+/// run, as in Salt. Any other such item refuses the run, because Salt would skip it without a word.
+fn fails_after_run(module: &str, target: &str) -> bool {
+    !matches!(module, "id" | "sls") && !is_glob(target)
 }
 
 /// The dependency graph of the steps of one state run.
@@ -128,8 +136,8 @@ impl RequisiteGraph {
     /// Returns the indices of the states that the state at index `state` lists under the requisite
     /// `name`.
     ///
-    /// Fails if an item is malformed or matches no state. Only a glob of SLS names may match
-    /// nothing.
+    /// Fails if an item is malformed or matches no state. Only a glob of SLS names, and
+    /// some items of `listen`, may match nothing.
     fn targets(&self, state: usize, name: &str) -> Result<Vec<usize>, Error> {
         let state = &self.states[state];
         let mut targets = Vec::new();
@@ -152,7 +160,9 @@ impl RequisiteGraph {
                 self.index.get(&(module.clone(), target.clone())).into_iter().flatten().collect()
             };
 
-            if matching.is_empty() && !(module == "sls" && is_glob(&target)) {
+            let may_be_missing = (module == "sls" && is_glob(&target))
+                || (name == "listen" && fails_after_run(&module, &target));
+            if matching.is_empty() && !may_be_missing {
                 let id = &state.id;
                 return Err(state.location.error(format!(
                     "Referenced state does not exist for requisite [{name}: ({module}: \
@@ -164,6 +174,24 @@ impl RequisiteGraph {
         }
 
         Ok(targets)
+    }
+
+    /// Returns the `listen` items that match no state and are reported at the end of the run, each
+    /// with the index of its state.
+    fn missing_listen_targets(&self) -> Vec<(usize, String, String)> {
+        let mut missing = Vec::new();
+        for (index, state) in self.states.iter().enumerate() {
+            for item in state.list("listen") {
+                if let Ok(Some(StateReference { module, target })) =
+                    StateReference::parse(&item, &state.location)
+                    && fails_after_run(&module, &target)
+                    && !self.index.contains_key(&(module.clone(), target.clone()))
+                {
+                    missing.push((index, module, target));
+                }
+            }
+        }
+        missing
     }
 
     /// Adds the dependencies for all requisites of the state at index `state`.

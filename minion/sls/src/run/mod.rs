@@ -12,14 +12,17 @@
 //! **Invariants.** A run is deterministic, so the same outcomes lead to the same calls. In test
 //! mode, every [`Call::State`] is a dry run.
 //!
-//! **Caveats.** States run one after another, even if they set `parallel`.
+//! A run makes one call at a time. The caller can run a state with `parallel` beside it: see
+//! [`Run::detach`].
 
 mod conditions;
+mod parallel;
 mod replay;
 mod requisites;
 mod slot;
 
 pub use conditions::called_functions;
+pub use parallel::DetachedState;
 
 use crate::compile::{Low, State, Step};
 use replay::StepReplay;
@@ -102,6 +105,11 @@ pub struct FinishedState {
     pub started: Duration,
     /// The time that the state took.
     pub duration: Duration,
+    /// The state's `__run_num__`. As in Salt, each retry and each reaction to `watch` uses up a
+    /// number.
+    pub run_number: usize,
+    /// Whether the state ran concurrently with the rest of the run.
+    pub is_parallel: bool,
 }
 
 /// The options of a state run.
@@ -135,6 +143,10 @@ pub struct Run {
     /// The position of each finished state in `finished`, by state index.
     finished_positions: BTreeMap<usize, usize>,
     finished: Vec<FinishedState>,
+    /// The lowest run number that no state has used.
+    next_run_number: usize,
+    /// The number of states that were detached and have not been attached again.
+    detached_count: usize,
 }
 
 impl Run {
@@ -150,22 +162,31 @@ impl Run {
             dry_run_results: BTreeMap::new(),
             finished_positions: BTreeMap::new(),
             finished: Vec::new(),
+            next_run_number: 0,
+            detached_count: 0,
         }
     }
 
-    /// Returns the next call that the caller must perform, or `None` if the run is over. The same
-    /// call is returned until [`Run::handle`] receives its outcome.
+    /// Returns the next call that the caller must perform, or `None` if the run is over or must
+    /// wait for a detached state. The same call is returned until [`Run::handle`] receives its
+    /// outcome.
     ///
     /// `now` is the current time since any fixed point. It is used only to time the states.
     pub fn next(&mut self, now: Duration) -> Option<Call> {
         loop {
+            if self.detached_count > 0 && self.started.is_none() && !self.select_ready_step() {
+                return None;
+            }
             if self.step == self.low.steps.len() && !self.listening {
                 self.add_listeners();
             }
 
             // Replay the current step with its outcomes so far. It either finishes or needs another
             // call.
-            let step = self.low.steps.get(self.step)?;
+            let Some(step) = self.low.steps.get(self.step) else {
+                self.report_listen_errors(now);
+                return None;
+            };
             let started = *self.started.get_or_insert(now);
             let state = self.low.states[step.state].clone();
             let mut replay = StepReplay::new(self, step);
@@ -175,6 +196,7 @@ impl Run {
             };
 
             let commands = replay.commands;
+            let run_number = self.next_run_number + replay.attempts.saturating_sub(1);
             self.finish_step(FinishedState {
                 state,
                 report,
@@ -182,6 +204,8 @@ impl Run {
                 commands,
                 started,
                 duration: now.saturating_sub(started),
+                run_number,
+                is_parallel: false,
             });
         }
     }
@@ -246,8 +270,38 @@ impl Run {
             self.step = self.low.steps.len();
         }
 
+        self.next_run_number = finished.run_number + 1;
+        self.record_result(state, finished);
+    }
+
+    /// Adds `finished` as the result of the state at index `state`.
+    fn record_result(&mut self, state: usize, finished: FinishedState) {
         self.finished_positions.insert(state, self.finished.len());
         self.finished.push(finished);
+    }
+
+    /// Adds a failed result for each `listen` that refers to no state, in the form that Salt uses.
+    fn report_listen_errors(&mut self, now: Duration) {
+        for (listener, module, target) in std::mem::take(&mut self.low.missing_listen_targets) {
+            let mut state = State::clone(&self.low.states[listener]);
+            state.module = "Listen_Error".into();
+            state.function = "Listen_Error".into();
+            state.id = format!("listen_{target}");
+            state.name = format!("listen_{module}");
+
+            let comment = format!("Referenced state {module}: {target} does not exist");
+            self.finished.push(FinishedState {
+                state: Arc::new(state),
+                report: StateResult::failure(comment),
+                ran: true,
+                commands: Vec::new(),
+                started: now,
+                duration: Duration::ZERO,
+                run_number: self.next_run_number,
+                is_parallel: false,
+            });
+            self.next_run_number += 1;
+        }
     }
 
     /// Appends a `mod_watch` step for each state that listens to a state that made changes. Each

@@ -36,6 +36,8 @@ pub(super) struct StepReplay<'a> {
     /// The commands and execution functions that were run for conditions, `__slot__:` arguments and
     /// `check_cmd`.
     pub commands: Vec<String>,
+    /// The number of attempts so far, including those of a reaction to `watch`.
+    pub attempts: usize,
     /// Whether a condition (`onlyif`, `unless` or `creates`) skipped the latest attempt.
     skipped: bool,
 }
@@ -49,6 +51,7 @@ impl<'a> StepReplay<'a> {
             state,
             outcomes: run.outcomes.iter(),
             commands: Vec::new(),
+            attempts: 0,
             skipped: false,
         }
     }
@@ -115,18 +118,16 @@ impl<'a> StepReplay<'a> {
     /// `Err` with the first call that has no outcome yet. The caller performs that call and starts
     /// over.
     fn with_retries(&mut self, changed: Option<&[Arc<State>]>) -> Result<StateResult, Box<Call>> {
-        // Read the `retry` settings, with Salt's defaults.
-        let retry = self
-            .state
-            .chunk
-            .get("retry")
-            .filter(|retry| retry.is_true() || retry.kind() == ValueKind::Map);
+        // Read the `retry` settings, with Salt's defaults. Only `false` switches retries off.
+        let declared = self.state.chunk.get("retry");
+        let retry = declared.filter(|retry| retry.is_true() || retry.kind() != ValueKind::Bool);
         let setting = |name: &str| get(retry?, name);
         let number = |name, default| {
             setting(name).and_then(|value| u64::try_from(value).ok()).unwrap_or(default)
         };
         let attempts = if retry.is_none() || self.is_dry_run() { 1 } else { number("attempts", 2) };
-        let until = setting("until").is_none_or(|until| until.is_true());
+        let until =
+            setting("until").is_none_or(|until| until.is_true() || until.kind() != ValueKind::Bool);
 
         let [interval, splay] =
             [number("interval", 30), number("splay", 0)].map(Duration::from_secs);
@@ -134,11 +135,22 @@ impl<'a> StepReplay<'a> {
         let mut history = String::new();
         let mut attempt = 1;
         loop {
-            let report = match self.attempt(changed) {
+            self.attempts += 1;
+            let mut report = match self.attempt(changed) {
                 Ok(report) => report,
                 Err(Halt::Failed(cause)) => StateResult::failure(cause),
                 Err(Halt::NeedsCall(call)) => return Err(call),
             };
+            if self.run.options.test && retry.is_some() {
+                report.comment += &format!(
+                    "  The state would be retried every {} seconds (with a splay of up to {} \
+                     seconds) a maximum of {} times or until a result of {} is returned",
+                    interval.as_secs(),
+                    splay.as_secs(),
+                    number("attempts", 2),
+                    python_str(&data::Value::from(until))
+                );
+            }
             if attempt >= attempts || report.result == Some(until) {
                 return Ok(StateResult { comment: history + &report.comment, ..report });
             }
@@ -170,7 +182,10 @@ impl<'a> StepReplay<'a> {
         let checks = self.state.list("check_cmd");
 
         // `check_cmd` overrides the result. It does not run if a dry run only predicted a change.
+        // A mock run does not even find out whether there is one.
+        let is_mocked_dry_run = self.run.options.mock && self.is_dry_run();
         if !checks.is_empty()
+            && !is_mocked_dry_run
             && report.result.is_some()
             && !RUN_OWN_CHECK_CMD.contains(&self.state.full_function().as_str())
         {

@@ -130,7 +130,7 @@ pub(super) fn validate_document(
     document.data =
         map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
 
-    match High::from_document(renderer, BASE, &document) {
+    match High::from_document(renderer, BASE, None, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
                 state.location = reported_location(&state.location);

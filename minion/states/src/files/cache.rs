@@ -110,6 +110,16 @@ impl ObjectCache {
         Ok(())
     }
 
+    /// Removes all objects, unless another call is using the cache.
+    ///
+    /// Fails if the cache cannot be locked or written.
+    pub(super) fn clear(dir: PathBuf) -> io::Result<()> {
+        // Dropping a cache that has grown trims it to its limit.
+        let cache = Self::new(dir, 0);
+        cache.open()?;
+        File::create(cache.grown_marker()).map(drop)
+    }
+
     /// Returns the path of the marker file that records that objects were added since the last
     /// trim.
     ///

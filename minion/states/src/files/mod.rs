@@ -44,6 +44,16 @@ pub struct RemoteFiles {
     opened: Mutex<BTreeMap<String, Arc<RemoteRevision>>>,
 }
 
+/// The name of the directory in the data directory that caches the masters' files.
+const CACHE_DIR: &str = "objects";
+
+/// Empties the cache of the masters' files in `data_dir`, unless a run is using it.
+///
+/// Fails if the cache cannot be locked or written.
+pub(crate) fn clear_cache(data_dir: &Path) -> io::Result<()> {
+    ObjectCache::clear(data_dir.join(CACHE_DIR))
+}
+
 impl RemoteFiles {
     /// Creates a view of the masters' files that is pinned to `revisions`, the git commit of each
     /// Salt environment. With `None`, it is pinned to the commits that are current when the first
@@ -59,7 +69,7 @@ impl RemoteFiles {
         Self {
             masters,
             revisions: revisions.map(Ok).map(OnceLock::from).unwrap_or_default(),
-            cache: Arc::new(ObjectCache::new(data_dir.join("objects"), cache_bytes_max)),
+            cache: Arc::new(ObjectCache::new(data_dir.join(CACHE_DIR), cache_bytes_max)),
             opened: Mutex::default(),
         }
     }

@@ -6,6 +6,7 @@ use super::condition;
 use super::engine::{Engine, TemplateCommands};
 use super::functions::{MASK, mask};
 use super::lock::RunLock;
+use super::parallel::{POLL_INTERVAL, ParallelStates};
 use super::partial;
 use super::plan::Observer;
 use super::validate::arguments_for;
@@ -25,6 +26,10 @@ use std::time::Duration;
 /// Salt's return code for a run in which a state failed.
 const RETCODE_FAILED: i32 = 2;
 
+/// The option that maps state functions, state modules or `*` to the targets of the minions on which
+/// those states may run.
+const GLOBAL_CONDITIONS: &str = "global_state_conditions";
+
 impl Engine {
     /// Runs the compiled states in `low`, as a dry run if `test` is true. Returns the result in
     /// Salt's format, and the finished run.
@@ -43,6 +48,8 @@ impl Engine {
             ["failhard", "state_aggregate"].map(|name| self.run_context.option(name) == true);
         let mock = self.run_context.is_mocked.get();
         let total = low.states().count();
+        let has_accumulators = low.states().any(|state| state.function == "accumulated");
+        let has_global_conditions = !self.run_context.option(GLOBAL_CONDITIONS).is_null();
         let clock = &self.host.context.clock;
         let started = clock.monotonic();
         let started_at = self.run_context.templates.now();
@@ -51,16 +58,28 @@ impl Engine {
         let mut last_progress = String::new();
         let mut saved = 0;
         let mut aggregate = Aggregate::default();
-        while let Some(call) = run.next(clock.monotonic().saturating_sub(started)) {
+        let mut parallel = ParallelStates::default();
+        loop {
+            parallel.collect(self, &mut run, observer);
+            let next = run.next(clock.monotonic().saturating_sub(started));
+
+            // The run may be killed while it waits for a parallel state, too.
+            if !test && (next.is_some() || !parallel.is_empty()) {
+                self.save_partial_results(run.finished(), saved, &started_at);
+                saved = run.finished().len();
+            }
+
+            let Some(call) = next else {
+                if parallel.is_empty() || self.host.sleep(POLL_INTERVAL).is_err() {
+                    break;
+                }
+                continue;
+            };
             if self.host.is_stopped() {
                 break;
             }
 
             self.record_results_for_salt(run.finished());
-            if !test {
-                self.save_partial_results(run.finished(), saved, &started_at);
-                saved = run.finished().len();
-            }
 
             // Report progress once per state, although a state may need several calls.
             let number = run.finished().len() + 1;
@@ -79,9 +98,28 @@ impl Engine {
                 last_progress = progress;
             }
 
+            // Hand a state with `parallel` to another thread, as soon as its function is due.
+            let mut warning = None;
+            if let Call::State(StateCall { state, .. }) = &call
+                && run.is_current_parallel()
+            {
+                warning = self.obstacle_to_parallel(state, observer, has_accumulators);
+                if warning.is_none() {
+                    let result = if parallel.is_full(self) {
+                        self.host.sleep(POLL_INTERVAL)
+                    } else {
+                        parallel.start(self, &mut run, started)
+                    };
+                    if let Err(failure) = result {
+                        run.handle(Outcome::Failed(failure.to_string()));
+                    }
+                    continue;
+                }
+            }
+
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
-            if !test && !mock && !failhard && !observer.is_guarded() {
+            if !test && !mock && !failhard && !has_global_conditions && !observer.is_guarded() {
                 aggregate.install(&self.host, &run, aggregate_by_default);
             }
 
@@ -91,17 +129,20 @@ impl Engine {
                 .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
             if let (Outcome::State(report), Some(state)) = (&mut outcome, run.current()) {
                 aggregate.add_changes_to_report(state, report);
+                report.warnings.extend(warning);
             }
 
             run.handle(outcome);
         }
 
+        drop(parallel);
+
         // Build Salt's return, with one entry per state.
-        let entries = run.finished().iter().enumerate();
+        let mut entries: Vec<&FinishedState> = run.finished().iter().collect();
+        entries.sort_by_key(|finished| finished.run_number);
         let mut results: Map = entries
-            .map(|(number, finished)| {
-                (finished.state.tag(), return_entry(number, finished, &started_at, test))
-            })
+            .into_iter()
+            .map(|finished| (finished.state.tag(), return_entry(finished, &started_at, test)))
             .collect();
 
         // Note which engine ran each state, and which revision of the state tree it came from.
@@ -138,10 +179,10 @@ impl Engine {
     /// job. The first `skipped` states were already considered.
     fn save_partial_results(&self, finished: &[FinishedState], skipped: usize, started_at: &Zoned) {
         let Some(jid) = self.host.context.job else { return };
-        for (number, finished) in finished.iter().enumerate().skip(skipped) {
+        for finished in finished.iter().skip(skipped) {
             if finished.report.has_changes() || finished.report.is_failure() {
                 let is_dry_run = false;
-                let entry = return_entry(number, finished, started_at, is_dry_run);
+                let entry = return_entry(finished, started_at, is_dry_run);
                 let secrets = &self.run_context.secrets;
                 partial::save(&self.data_dir, secrets, jid, finished.state.tag(), entry);
             }
@@ -150,9 +191,20 @@ impl Engine {
 
     /// Performs one call that the state engine requests, such as a state function, a condition or a
     /// sleep before a retry. New secrets are saved first, because the call could reveal them.
-    fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, FunctionError> {
+    pub(super) fn perform(
+        &self,
+        call: Call,
+        observer: &mut Observer<'_>,
+    ) -> Result<Outcome, FunctionError> {
         self.run_context.save_secrets()?;
         Ok(Outcome::Value(match call {
+            Call::State(call) if !self.meets_global_conditions(&call.state)? => {
+                let comment = "Failed to meet global state conditions. State not called.";
+                return Ok(Outcome::State(StateResult {
+                    result: None,
+                    ..StateResult::unchanged(comment)
+                }));
+            }
             Call::State(call) => return observer.call(call).map(Outcome::State),
             Call::Command { line, options } => {
                 condition::succeeds(&self.host, &self.run_context.secrets, line, options)?.into()
@@ -172,6 +224,30 @@ impl Engine {
                 self.host.sleep(interval.saturating_add(extra))?.into()
             }
         }))
+    }
+
+    /// Returns whether the option `global_state_conditions` lets `state` run on this minion. It does
+    /// if it lists no target for the state, or if one of those targets matches.
+    ///
+    /// Fails if a target is invalid.
+    fn meets_global_conditions(&self, state: &State) -> Result<bool, FunctionError> {
+        let conditions = self.run_context.option(GLOBAL_CONDITIONS);
+        let keys = ["*".into(), state.module.clone(), state.full_function()];
+        let listed = keys.iter().filter_map(|key| conditions.get(key));
+        let targets = listed.flat_map(|targets| {
+            targets.as_array().map_or(std::slice::from_ref(targets), Vec::as_slice)
+        });
+
+        let mut matches = Vec::new();
+        for target in targets.filter(|target| target.is_string()) {
+            let call = modules::Invocation {
+                function: "match.compound".into(),
+                arguments: vec![target.clone()],
+                keywords: Map::new(),
+            };
+            matches.push(modules::call(&self.host, &call)?.value == true);
+        }
+        Ok(matches.is_empty() || matches.contains(&true))
     }
 
     /// Runs one state function, either built in or through the bridge to stock Salt. If the state
@@ -269,14 +345,8 @@ fn related_state_arguments(
     ]
 }
 
-/// Builds the entry for one finished state in Salt's return. `run_number` is the state's position
-/// in the run, and `started_at` is the time at which the run started.
-fn return_entry(
-    run_number: usize,
-    finished: &FinishedState,
-    started_at: &Zoned,
-    test: bool,
-) -> Value {
+/// Builds the entry for one finished state in Salt's return. `started_at` is the time at which the run started.
+fn return_entry(finished: &FinishedState, started_at: &Zoned, test: bool) -> Value {
     let FinishedState { state, report, commands, .. } = finished;
     let start_time = started_at.time().wrapping_add(finished.started);
     let mut entry = json!({
@@ -284,8 +354,8 @@ fn return_entry(
         "changes": report.changes,
         "result": report.result,
         "comment": report.comment,
-        "__sls__": state.sls,
-        "__run_num__": run_number,
+        "__sls__": (!state.sls.is_empty()).then_some(&state.sls),
+        "__run_num__": finished.run_number,
         "start_time": start_time.strftime("%H:%M:%S.%6f").to_string(),
         "duration": finished.duration.as_micros() as f64 / 1000.0,
         "__id__": state.id,
@@ -293,9 +363,13 @@ fn return_entry(
 
     // Each optional field is set only if its condition holds. `no_log` masks all details.
     let no_log = state.flag("no_log") == Some(true);
+    let is_parallel =
+        finished.is_parallel || (test && finished.ran && state.flag("parallel") == Some(true));
     let optional = [
         ("__source__", !state.location.file.is_empty(), json!(state.location.to_string())),
         ("__state_ran__", !finished.ran, json!(false)),
+        ("__parallel__", is_parallel, json!(true)),
+        ("skip_req", report.skip_req, json!(true)),
         ("__may_run__", report.may_run, json!(true)),
         (REFUSED_KEY, report.refused, json!(true)),
         ("__commands__", test && !no_log && !commands.is_empty(), json!(commands)),

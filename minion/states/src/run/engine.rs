@@ -493,6 +493,9 @@ impl modules::Tree for RunContext {
             return Some(self.refresh_pillar());
         }
 
+        if call.function == "saltutil.clear_cache" {
+            return Some(self.clear_cache(&*HOST.with_borrow(Weak::upgrade)?));
+        }
         if call.function == "cp.push" {
             return Some(push::push(
                 &*HOST.with_borrow(Weak::upgrade)?,
@@ -530,7 +533,7 @@ impl TemplateHost {
             Some(Runner::Module) => true,
             // `mine.get` also works on a minion that has no master.
             Some(Runner::Agent) => self.masters.is_some() || function == "mine.get",
-            Some(Runner::Engine) => function.starts_with("saltutil.sync_") || function == "cp.push",
+            Some(Runner::Engine) => function.starts_with("saltutil.") || function == "cp.push",
             None => false,
         }
     }
@@ -672,7 +675,7 @@ mod tests {
             // itself, and passes the others to the renderer.
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")
-                || matches!(name, "cp.push" | "saltutil.refresh_pillar");
+                || matches!(name, "cp.push" | "saltutil.clear_cache" | "saltutil.refresh_pillar");
             assert!(is_handled || Renderer::has_function(name), "{name} has no implementation");
         }
     }

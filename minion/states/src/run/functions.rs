@@ -12,9 +12,11 @@ use saltern_sls::data::{self, from_json, to_json};
 use saltern_sls::top::{self, SlsSelection, TOP_FILE};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
+use saltern_wire::plan::STARTUP_KEYWORD;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// Salt's return code for a state tree that does not compile.
 const RETCODE_COMPILE: i32 = 1;
@@ -94,12 +96,14 @@ impl Engine {
             Some("shadow") => self.shadow(&args),
             // Run the checks in the state tree's test files against this host.
             Some("check") => self.run_checks(&args),
-            Some(verb) => self.run_state_function(verb, &args).or_else(|error| match error {
-                StateRunError::Messages(messages, retcode) => {
-                    Ok(FunctionOutput { value: messages.into(), retcode })
-                }
-                StateRunError::Failure(failure) => Err(failure),
-            }),
+            Some("disable") => self.set_disabled(&args, true),
+            Some("enable") => self.set_disabled(&args, false),
+            Some("list_disabled") => Ok(self.list_disabled().into()),
+            Some("request") => self.request(&args),
+            Some("check_request") => self.check_request(&args),
+            Some("clear_request") => self.clear_request(&args),
+            Some("run_request") => self.run_request(&args),
+            Some(verb) => self.run_states(verb, &args),
             // Functions such as `pillar.items` mask their values unless `unmask` is set.
             None => {
                 let mut returned = modules::call(&self.host, call)?;
@@ -113,7 +117,7 @@ impl Engine {
 
     /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard`, `mock` and `pillar` arguments
     /// into the options of the run.
-    fn apply_call_options(&self, args: &Args) -> Result<(), ArgumentError> {
+    pub(super) fn apply_call_options(&self, args: &Args) -> Result<(), ArgumentError> {
         let mut options = self.run_context.options.borrow_mut();
         for name in ["saltenv", "pillarenv"] {
             options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
@@ -124,8 +128,11 @@ impl Engine {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
 
-        // `state.single` would otherwise pass `mock` on to its state.
+        // `state.single` would otherwise pass these arguments of the run on to its state.
         args.reject_keyword("mock", "pass test=True for a dry run")?;
+        for name in ["localconfig", "pillar_enc"] {
+            args.reject_keyword(name, "it is not supported, so remove it")?;
+        }
         self.run_context.is_mocked.set(args.flag("mock", false)?);
 
         if let Some(pillar) = args.get("pillar") {
@@ -136,6 +143,83 @@ impl Engine {
         }
 
         Ok(())
+    }
+
+    /// Runs the function `state.<verb>`, and returns the errors that keep its run from starting as its
+    /// value.
+    pub(super) fn run_states(&self, verb: &str, args: &Args) -> FunctionResult {
+        self.run_state_function(verb, args).or_else(|error| match error {
+            StateRunError::Messages(messages, retcode) => {
+                Ok(FunctionOutput { value: messages.into(), retcode })
+            }
+            StateRunError::Failure(failure) => Err(failure),
+        })
+    }
+
+    /// Checks whether the grain `state_runs_disabled` forbids the call of `state.<verb>`. Returns
+    /// Salt's result for a disabled highstate, or `None` if the run may start.
+    ///
+    /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is a
+    /// plan, a deployment or `startup_states`, whose job must not be recorded as a success.
+    fn check_disabled(&self, verb: &str, args: &Args) -> Result<Option<Value>, StateRunError> {
+        let is_unattended = matches!(verb, "plan" | "apply_plan" | "deploy")
+            || args.internal(STARTUP_KEYWORD).is_some();
+        let is_checked = matches!(
+            verb,
+            "apply"
+                | "sls"
+                | "highstate"
+                | "test"
+                | "request"
+                | "run_request"
+                | "plan"
+                | "apply_plan"
+                | "deploy"
+        );
+        if !is_checked {
+            return Ok(None);
+        }
+
+        if args.get("mods").is_some() {
+            let names = args.texts("mods")?.join(",");
+            let reasons: Vec<String> =
+                names.split(',').flat_map(|name| self.reasons_disabled(name.trim())).collect();
+            if reasons.is_empty() {
+                return Ok(None);
+            }
+            return Err(StateRunError::Messages(reasons, RETCODE_COMPILE));
+        }
+
+        if self.reasons_disabled("highstate").is_empty() {
+            return Ok(None);
+        }
+        let message = "Salt highstate run is disabled. To re-enable, run state.enable highstate";
+        if is_unattended {
+            return Err(refuse(message));
+        }
+        Ok(Some(json!({"name": message, "result": "False", "comment": "Disabled"})))
+    }
+
+    /// Returns whether the result of `state.<verb>` must leave out the states that succeeded without
+    /// changes, because of the argument `terse` or the setting `state_data`.
+    fn is_terse(
+        &self,
+        verb: &str,
+        args: &Args,
+        renderer: &Renderer,
+    ) -> Result<bool, ArgumentError> {
+        if !matches!(verb, "apply" | "sls" | "highstate" | "test") {
+            return Ok(false);
+        }
+
+        let call = Invocation {
+            function: "config.option".into(),
+            arguments: vec!["state_data".into()],
+            keywords: Map::new(),
+        };
+        let setting = renderer.call(&self.run_context.environment(), &call).and_then(Result::ok);
+        Ok(args.flag("terse", false)?
+            || setting.is_some_and(|value| value.as_str() == Some("terse")))
     }
 
     /// Runs the function `state.<verb>`. Takes the run lock, renders and compiles the states, and
@@ -149,7 +233,11 @@ impl Engine {
             }
         }
 
-        if matches!(verb, "test" | "plan") {
+        if let Some(result) = self.check_disabled(verb, args)? {
+            return Ok(result.into());
+        }
+
+        if matches!(verb, "test" | "plan" | "request") {
             self.run_context.options.borrow_mut().insert("test".into(), true.into());
         }
 
@@ -158,7 +246,9 @@ impl Engine {
 
         // With `queue`, wait for the lock instead of failing. Plans and deployments do so by
         // default.
-        let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
+        let queues_by_default = matches!(verb, "plan" | "apply_plan" | "deploy")
+            || self.run_context.option("state_queue") == true;
+        let queue = exclusive && args.flag("queue", queues_by_default)?;
         let lock = if exclusive {
             Some(RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
         } else {
@@ -187,6 +277,15 @@ impl Engine {
             None => {}
         }
 
+        let disabled_requisites = self.run_context.option("disabled_requisites");
+        let names = disabled_requisites
+            .as_array()
+            .map_or(std::slice::from_ref(&disabled_requisites), Vec::as_slice);
+        high.disable_requisites(names.iter().filter_map(Value::as_str).map(Into::into).collect());
+        if verb != "single" {
+            high.disable_functions(self.disabled_runs());
+        }
+
         if matches!(verb, "show_sls" | "show_highstate") {
             return Ok(to_json(&high.show()?).into());
         }
@@ -208,12 +307,20 @@ impl Engine {
                 if !self.run_context.is_mocked.get() {
                     self.prefetch(&low, &renderer)?;
                 }
-                self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)
+
+                let is_terse = self.is_terse(verb, args, &renderer)?;
+                let mut returned = self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)?;
+                if is_terse && let Some(states) = returned.value.as_object_mut() {
+                    states.retain(|_, state| {
+                        state["result"] != true || state["changes"] != json!({})
+                    });
+                }
+                Ok(returned)
             }
         }
     }
 
-    /// Builds the high data for `state.<verb>`. `single`, `high` and `template_str` take it from
+    /// Builds the high data for `state.<verb>`. `single`, `high` and `template*` take it from
     /// their arguments. All other verbs render the named SLS or those of the top file.
     fn render_high_data(
         &self,
@@ -225,8 +332,9 @@ impl Engine {
         let keep_key_order = true;
         let document = match verb {
             "single" => {
+                let keywords = args.keywords().iter().filter(|(name, _)| *name != "concurrent");
                 let arguments: Value =
-                    args.keywords().iter().map(|(name, value)| json!({ name: value })).collect();
+                    keywords.map(|(name, value)| json!({ name: value })).collect();
                 let declaration = json!({
                     args.required_text("name")?: { args.required_text("fun")?: arguments }
                 });
@@ -237,13 +345,36 @@ impl Engine {
             }
 
             // An inline template has an empty SLS name and an empty path.
-            "template_str" => renderer.render_document(
-                &environment,
-                "",
-                "",
-                &args.required_text("tem")?,
-                &data::Value::UNDEFINED,
-            )?,
+            "template_str" => {
+                let text = args.required_text("tem")?;
+                let document = renderer.render_document(
+                    &environment,
+                    "",
+                    "",
+                    &text,
+                    &data::Value::UNDEFINED,
+                )?;
+                reject_references_to_files(&document)?;
+                document
+            }
+            "template" => {
+                let mut path = args.required_text("tem")?;
+                if Path::new(&path).extension().is_none_or(|extension| extension != "sls") {
+                    path += ".sls";
+                }
+
+                let text = self.host.read_text(&path).map_err(refuse)?.ok_or_else(|| {
+                    refuse(format!("Specified SLS {path} on local filesystem cannot be found."))
+                })?;
+                let document = renderer.render_document(
+                    &environment,
+                    &path,
+                    &path,
+                    &text,
+                    &data::Value::UNDEFINED,
+                )?;
+                return Ok(High::from_document(renderer, &environment, Some(&path), &document)?);
+            }
             _ => {
                 self.require_environment(args.get("mods").is_some()).map_err(refuse)?;
                 let selection = self.select_sls(renderer, args)?;
@@ -262,7 +393,7 @@ impl Engine {
             }
         };
 
-        Ok(High::from_document(renderer, &environment, &document)?)
+        Ok(High::from_document(renderer, &environment, None, &document)?)
     }
 
     /// Returns the environment and name of every SLS that the call renders, including those that
@@ -294,7 +425,9 @@ impl Engine {
         args: &Args,
     ) -> Result<Vec<SlsSelection>, StateRunError> {
         if args.get("mods").is_none() {
-            let path = args.text("topfn")?.unwrap_or_else(|| TOP_FILE.into());
+            let state_top = self.run_context.option("state_top");
+            let default_path = state_top.as_str().unwrap_or(TOP_FILE).trim_start_matches('/');
+            let path = args.text("topfn")?.unwrap_or_else(|| default_path.into());
             let saltenv = self.run_context.option("saltenv");
             let mut selection =
                 top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;
@@ -311,6 +444,10 @@ impl Engine {
                 }));
             }
 
+            let whitelist = args.texts("whitelist")?.join(",");
+            if !whitelist.is_empty() {
+                selection.retain(|entry| whitelist.split(',').any(|name| name == entry.sls));
+            }
             return Ok(selection);
         }
 
@@ -322,6 +459,20 @@ impl Engine {
         };
         Ok(args.texts("mods")?.join(",").split(',').map(selection).collect())
     }
+}
+
+/// Fails if the inline template `document` has a declaration that refers to other files. Salt does
+/// not allow those there.
+fn reject_references_to_files(document: &Document) -> Result<(), StateRunError> {
+    for key in ["include", "exclude", "extends"] {
+        if data::pairs(&document.data).iter().any(|(name, _)| name.as_str() == Some(key)) {
+            return Err(refuse(format!(
+                "The '{key}' declaration found on '<template-str>' is invalid when rendering \
+                 single templates"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Groups SLS names by environment, in the format of `state.show_top`.

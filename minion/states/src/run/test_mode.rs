@@ -26,7 +26,10 @@ impl Engine {
         // As in Salt, `show_sls` and `show_low_sls` are the only `show_*` functions whose templates
         // see the test mode.
         let is_unaffected = verb.starts_with("show_") && !verb.ends_with("_sls");
-        if is_unaffected || matches!(verb, "test" | "plan") || args.get("test").is_some() {
+        if is_unaffected
+            || matches!(verb, "test" | "plan" | "request")
+            || args.get("test").is_some()
+        {
             return Ok(());
         }
 

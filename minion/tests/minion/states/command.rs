@@ -48,7 +48,7 @@ impl StateSandbox {
             .expect("written");
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
@@ -106,7 +106,7 @@ fn wait_for_exit(child: Child) -> (Option<i32>, Value, String) {
 }
 
 /// Returns an array with the field `key` of each state's result in the state run `run`.
-fn column(run: &Value, key: &str) -> Value {
+pub(super) fn column(run: &Value, key: &str) -> Value {
     run.as_object().expect("a run").values().map(|state| state[key].clone()).collect()
 }
 

@@ -4,5 +4,7 @@ mod cases;
 mod command;
 mod limits;
 mod masking;
+mod options;
+mod parallel;
 mod shared_functions;
 pub mod side;

@@ -53,7 +53,7 @@ fn a_function_outside_the_catalog_gets_the_safe_defaults() {
 fn only_these_functions_run_without_a_journal_entry() {
     let expected = "
         grains.get grains.item grains.items mine.get mine.valid network.interfaces network.ip_addrs
-        saltutil.find_job saltutil.running status.diskusage status.loadavg status.meminfo
+        saltutil.find_job saltutil.is_running saltutil.running status.diskusage status.loadavg status.meminfo
         status.procs status.refusals status.uptime sys.reload_modules test.arg test.arg_clean
         test.collatz test.deprecation_warning test.echo test.exception test.fail test.false test.fib
         test.kwarg test.outputter test.ping test.raise_exception test.retcode test.true test.version
@@ -124,7 +124,7 @@ fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones()
         saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers saltutil.sync_states
         saltutil.sync_utils slsutil.boolstr slsutil.deserialize slsutil.dir_exists
         slsutil.file_exists slsutil.findup slsutil.merge slsutil.merge_all slsutil.path_exists
-        slsutil.serialize slsutil.update state.plan state.running state.shadow state.show_highstate
+        slsutil.serialize slsutil.update state.list_disabled state.plan state.running state.shadow state.show_highstate
         state.show_low_sls state.show_lowstate state.show_sls state.show_states state.show_top
         state.test
     ";
@@ -142,7 +142,7 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
-        git.config_set slsutil.renderer state.high state.single state.template_str test.cross_test
+        git.config_set slsutil.renderer state.high state.single state.template state.template_str test.cross_test
     ";
     assert_eq!(with_flag(Flag::RunsCode), names(expected));
 }
@@ -191,6 +191,7 @@ fn these_parameters_need_the_grant_for_any_command() {
         state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
         state.sls_id:pillar state.template_str:pillar state.test:pillar state.top:pillar
+        state.request:pillar state.run_request:pillar state.template:pillar
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));
@@ -238,8 +239,8 @@ fn indirect_calls_of_these_functions_use_no_shell() {
 fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
     let prefixes = ["state.", "cp.", "pillar.", "config.", "saltutil.sync_"];
     for entry in all() {
-        let loads_pillar =
-            entry.runner == Runner::Engine && entry.name != "saltutil.refresh_pillar";
+        let loads_pillar = entry.runner == Runner::Engine
+            && !matches!(entry.name, "saltutil.clear_cache" | "saltutil.refresh_pillar");
         let describes = entry.name.starts_with("sys.") && !entry.has(Flag::Pure);
         let expected = loads_pillar
             || describes

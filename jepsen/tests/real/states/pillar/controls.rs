@@ -1,8 +1,10 @@
-//! The keys of the pillar that control the minion itself: a blackout, and `mine_functions`.
+//! The keys of the pillar and the grains that control the minion itself, such as a blackout and
+//! `mine_functions`, and the functions that operators use with them.
 
 use super::PillarLab;
 use anyhow::{Result, ensure};
 use saltern_jepsen::real::RealClusterOptions;
+use serde_json::{Value, json};
 
 /// Starts one master and one minion. The minion's pillar is the file `all.sls`, and the SLS `touch`
 /// creates the file `ran`.
@@ -108,4 +110,60 @@ async fn a_blackout_in_the_grains_stops_jobs() -> Result<()> {
     let in_blackout = "because minion_blackout is set in the minion's grains";
     check_refused(&lab, "salt minion-1 test.ping", in_blackout)?;
     check_refused(&lab, "salt minion-1 state.apply touch", in_blackout)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mine_get_groups_several_functions_and_can_exclude_its_own_minion() -> Result<()> {
+    let lab = start_lab().await?;
+    lab.run("salt minion-1 mine.send test.ping && salt minion-1 mine.send test.echo a")?;
+    let get = |arguments: &str| -> Result<Value> {
+        let output = lab.run(&format!("salt --out=json minion-1 mine.get '*' {arguments}"))?;
+        Ok(serde_json::from_str::<Value>(&output)?["minion-1"].take())
+    };
+
+    let expected = json!({"test.echo": {"minion-1": "a"}, "test.ping": {"minion-1": true}});
+    assert_eq!(get("test.ping,test.echo,absent")?, expected);
+    assert_eq!(get("test.ping exclude_minion=True")?, json!({}));
+
+    let warning = lab.push("pillar", &[("all.sls", "a: {{ salt['mine.get']('*', 'a,b') }}")])?;
+    ensure!(
+        warning.contains("mine.get supports neither several functions nor exclude_minion"),
+        "{warning}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_can_be_found_by_their_function_and_killed_together() -> Result<()> {
+    let lab = start_lab().await?;
+
+    for function in ["kill_all_jobs", "term_all_jobs"] {
+        lab.run("salt --async minion-1 cmd.run 'touch started; sleep 600' cwd=$LAB")?;
+        lab.retry("rm $LAB/started")?;
+        lab.check_output("salt minion-1 saltutil.is_running 'cmd.*'", 0, &["sleep 600"])?;
+        lab.run("! salt minion-1 saltutil.is_running 'state.*' | grep sleep")?;
+
+        lab.check_output(
+            &format!("salt minion-1 saltutil.{function}"),
+            0,
+            &["Signal 15 sent to job"],
+        )?;
+
+        lab.retry("! salt minion-1 saltutil.is_running 'cmd.*' | grep sleep")?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disabled_sls_can_be_enabled_again() -> Result<()> {
+    let lab = start_lab().await?;
+
+    let lines = ["Info: touch state disabled.", "Info: web.* state disabled."];
+    lab.check_output("salt minion-1 state.disable 'touch,web.*'", 0, &lines)?;
+    lab.check_output("salt minion-1 state.disable touch", 0, &["touch state already disabled."])?;
+    lab.check_output("salt minion-1 state.list_disabled", 0, &["- touch", "- web.*"])?;
+    check_refused(&lab, "salt minion-1 state.apply touch", "is currently disabled")?;
+
+    lab.check_output("salt minion-1 state.enable touch", 0, &["Info: touch state enabled."])?;
+    lab.run("salt minion-1 state.apply touch && test -e $LAB/ran").map(drop)
 }

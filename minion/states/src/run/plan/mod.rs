@@ -54,6 +54,9 @@ pub(super) struct Observer<'a> {
     removals: Option<Removals>,
 }
 
+/// The observations of an [`Observer`] that has finished, by state tag.
+pub(super) struct Observations(BTreeMap<String, StateObservation>);
+
 /// The observations from the latest call of one state's function.
 #[derive(Clone, Default)]
 struct StateObservation {
@@ -264,6 +267,20 @@ impl<'a> Observer<'a> {
     /// Creates an observer for the dry run that makes a plan, or that repeats it for comparison.
     fn for_planning(engine: &'a Engine) -> Self {
         Self { removals: Some(Removals::default()), ..Self::new(engine, None) }
+    }
+
+    /// Creates an observer for states that no plan restricts.
+    pub(super) fn without_plan(engine: &'a Engine) -> Self {
+        Self::new(engine, None)
+    }
+
+    pub(super) fn into_observations(self) -> Observations {
+        Observations(self.states)
+    }
+
+    /// Adds the observations of states that ran on another thread.
+    pub(super) fn add(&mut self, observations: Observations) {
+        self.states.extend(observations.0);
     }
 
     /// Returns whether the run is restricted to the changes of a plan.

@@ -93,6 +93,7 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
+    Entry { name: "saltutil.clear_cache", parameters: &[], runner: Runner::Engine, flags: &[] },
     Entry {
         name: "saltutil.refresh_pillar",
         parameters: parameters!("wait=False, timeout=30, clean_cache=True"),
@@ -151,7 +152,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.apply",
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
+             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -183,6 +185,18 @@ pub(super) const ROWS: &[Entry] = &[
         ],
     },
     Entry {
+        name: "state.check_request",
+        parameters: parameters!("name=None"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "state.clear_request",
+        parameters: parameters!("name=None"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
         name: "state.deploy",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
@@ -195,6 +209,18 @@ pub(super) const ROWS: &[Entry] = &[
             Flag::SyncsGrains,
             Flag::ReturnsStates,
         ],
+    },
+    Entry {
+        name: "state.disable",
+        parameters: parameters!("states: any"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "state.enable",
+        parameters: parameters!("states: any"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
     },
     Entry {
         name: "state.high",
@@ -215,7 +241,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.highstate",
         parameters: parameters!(
             "test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False, mock=False"
+             pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
+             terse=False, whitelist: any=None, timeout: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -227,6 +254,12 @@ pub(super) const ROWS: &[Entry] = &[
         ],
     },
     Entry {
+        name: "state.list_disabled",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "state.plan",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
@@ -235,6 +268,34 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Engine,
         flags: &[
             Flag::AllowedInShadow,
+            Flag::RunsCodeIn("pillar"),
+            Flag::NeedsRevisions,
+            Flag::SyncsGrains,
+            Flag::ReturnsStates,
+        ],
+    },
+    Entry {
+        name: "state.request",
+        parameters: parameters!(
+            "mods: any=None, name='default', exclude: any=None, queue=False, saltenv=None, \
+             pillarenv=None, pillar: any=None, failhard: any=None"
+        ),
+        runner: Runner::Engine,
+        flags: &[
+            Flag::RunsCodeIn("pillar"),
+            Flag::NeedsRevisions,
+            Flag::SyncsGrains,
+            Flag::ReturnsStates,
+        ],
+    },
+    Entry {
+        name: "state.run_request",
+        parameters: parameters!(
+            "name='default', test: any=None, exclude: any=None, queue=False, saltenv=None, \
+             pillarenv=None, pillar: any=None, failhard: any=None"
+        ),
+        runner: Runner::Engine,
+        flags: &[
             Flag::RunsCodeIn("pillar"),
             Flag::NeedsRevisions,
             Flag::SyncsGrains,
@@ -338,7 +399,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.sls",
         parameters: parameters!(
             "mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
+             terse=False, sync_mods: any=None, timeout: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -365,6 +427,20 @@ pub(super) const ROWS: &[Entry] = &[
         ],
     },
     Entry {
+        name: "state.template",
+        parameters: parameters!(
+            "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None"
+        ),
+        runner: Runner::Engine,
+        flags: &[
+            Flag::RunsCode,
+            Flag::RunsCodeIn("pillar"),
+            Flag::NeedsRevisions,
+            Flag::SyncsGrains,
+            Flag::ReturnsStates,
+        ],
+    },
+    Entry {
         name: "state.template_str",
         parameters: parameters!(
             "tem, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: any=None"
@@ -382,7 +458,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.test",
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
+             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None"
         ),
         runner: Runner::Engine,
         flags: &[

@@ -17,7 +17,12 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "mine.get",
-        parameters: &[text("tgt"), text("fun"), text("tgt_type").or("'glob'")],
+        parameters: &[
+            text("tgt"),
+            text("fun"),
+            text("tgt_type").or("'glob'"),
+            value("exclude_minion").or("False"),
+        ],
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },

@@ -10,6 +10,13 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::Pure],
     },
     Entry {
+        name: "saltutil.is_running",
+        parameters: &[text("fun")],
+        runner: Runner::Agent,
+        flags: &[Flag::Pure],
+    },
+    Entry { name: "saltutil.kill_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
+    Entry {
         name: "saltutil.kill_job",
         parameters: &[text("jid")],
         runner: Runner::Agent,
@@ -27,4 +34,5 @@ pub(super) const ROWS: &[Entry] = &[
         runner: Runner::Agent,
         flags: &[Flag::Pure],
     },
+    Entry { name: "saltutil.term_all_jobs", parameters: &[], runner: Runner::Agent, flags: &[] },
 ];
