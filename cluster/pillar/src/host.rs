@@ -236,7 +236,9 @@ impl RenderHost {
 
         let line = argument(call, 0, "cmd")?;
         let mut command = shell(line);
-        if call.keywords.get("python_shell") == Some(&false.into()) {
+        // As in Salt, only `True` selects a shell.
+        let python_shell = call.keywords.get("python_shell").filter(|value| !value.is_null());
+        if python_shell.is_some_and(|value| *value != true) {
             let arguments = split_command_line(line).unwrap_or_default();
             let (program, arguments) = arguments
                 .split_first()

@@ -236,8 +236,16 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Funct
 ///
 /// Fails if neither has the function, if the arguments are invalid, or if the function fails.
 pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
+    call_directly(host, &call.clone().into_indirect())
+}
+
+/// Runs an execution function for a job or `salt-call`. It is the same as [`call`], except that a
+/// command gets a shell by default.
+///
+/// Fails if the function is unknown, if the arguments are invalid, or if the function fails.
+pub fn call_directly(host: &HostMut, call: &Invocation) -> FunctionResult {
     if limits::exist_for(&call.function)
-        && let Some(result) = limits::divert(host, &call.clone().into_indirect())
+        && let Some(result) = limits::divert(host, call)
     {
         return result;
     }
@@ -253,7 +261,6 @@ pub fn call(host: &HostMut, call: &Invocation) -> FunctionResult {
         return Err(FunctionError::Failed(format!("'{}' is not available.", call.function)));
     };
 
-    let call = call.clone().into_indirect();
     let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;
     call_bound(entry, host, args)
 }

@@ -28,6 +28,7 @@ use crate::{Context, FunctionError};
 use saltern_wire::Value;
 use std::any::Any;
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -60,6 +61,10 @@ pub struct Host {
 
 /// A handle to the minion's host that can make changes. It dereferences to [`Host`] for reading.
 pub struct HostMut(Host);
+
+/// The environment variables that a run has set or removed.
+#[derive(Default)]
+struct RunEnvironment(RefCell<BTreeMap<String, Option<String>>>);
 
 /// A collection that holds at most one value of each type.
 #[derive(Default)]
@@ -139,11 +144,28 @@ impl Host {
     }
 
     /// Returns `program` with the current state's `runas` and `umask`, except where the program
-    /// sets its own.
+    /// sets its own, and with the environment variables of the run.
     pub fn with_login(&self, program: Program) -> Program {
         let (runas, umask) = self.login.borrow().clone();
         let umask = umask.map(|bits| format!("{bits:03o}"));
-        Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
+        let run_env = self.run_env().into_iter().collect();
+        Program {
+            runas: program.runas.or(runas),
+            umask: program.umask.or(umask),
+            run_env,
+            ..program
+        }
+    }
+
+    /// Returns the environment variables that this run has set for its programs. `None` means that
+    /// the run has removed the variable.
+    pub fn run_env(&self) -> BTreeMap<String, Option<String>> {
+        self.run_data::<RunEnvironment>().0.borrow().clone()
+    }
+
+    /// Returns the directories in which programs are looked up, separated by colons.
+    pub fn search_path(&self) -> String {
+        self.run_env().remove("PATH").flatten().unwrap_or_else(|| process::PATH.into())
     }
 
     /// Returns the umask for new files and directories: the current state's `umask`, or 022 by
@@ -180,6 +202,12 @@ impl HostMut {
     /// settings take precedence.
     pub fn set_login(&self, runas: Option<String>, umask: Option<u32>) {
         self.login.replace((runas, umask));
+    }
+
+    /// Sets an environment variable for the programs that this handle runs from now on, or removes
+    /// it if `value` is `None`.
+    pub fn set_variable(&self, name: String, value: Option<String>) {
+        self.run_data::<RunEnvironment>().0.borrow_mut().insert(name, value);
     }
 
     /// Runs a program that may change the host, and returns its output.

@@ -4,7 +4,6 @@
 use super::Host;
 use crate::FunctionError;
 use crate::paths::{LastLink, ResolvedPath, Resolver, UnsafePathError, none_if_missing};
-use crate::process::PATH;
 use rustix::fs::OFlags;
 use saltern_wire::target::Glob;
 use std::fmt::Display;
@@ -262,13 +261,14 @@ impl Host {
         Ok(existing)
     }
 
-    /// Returns the path of the executable `name` in the fixed search path for commands, or `None`
+    /// Returns the path of the executable `name` in the search path for commands, or `None`
     /// if there is none.
     pub fn which(&self, name: &str) -> Option<String> {
         let is_executable = |path: &PathBuf| {
             path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o111 != 0)
         };
-        PATH.split(':')
+        self.search_path()
+            .split(':')
             .map(|dir| Path::new(dir).join(name))
             .find(is_executable)
             .map(|path| path.display().to_string())

@@ -29,6 +29,9 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 const LOCALE_VARIABLES: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT \
                       LC_MESSAGES LC_MONETARY LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
 
+/// The variables that every login sets.
+const LOGIN_VARIABLES: [&str; 5] = ["HOME", "LOGNAME", "PATH", "SHELL", "USER"];
+
 /// The name of the minion's environment variable that lists which of its other variables are passed
 /// on to commands, separated by commas. A container's proxy settings are an example.
 const PASS_VARIABLE: &str = "SALTERN_PASS_ENVIRONMENT";
@@ -118,10 +121,22 @@ impl Login {
 
         // The UID is recorded only if `runuser` is used.
         let uid = user.uid.parse().ok().filter(|_| !runuser.is_empty());
-        let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
-        variables.extend(
-            LOCALE_VARIABLES.split(' ').map(|name| (name.into(), "C".into())).chain(requested_env),
-        );
+        let mut variables = Vec::new();
+        if !program.clean_env {
+            variables = user.environment();
+
+            // A switch of user sets the login variables again, as `su -` does under Salt.
+            let is_reset = |name: &str| runas.is_some() && LOGIN_VARIABLES.contains(&name);
+            for (name, value) in program.run_env.iter().filter(|(name, _)| !is_reset(name)) {
+                variables.retain(|(known, _)| known != name);
+                variables.extend(value.clone().map(|value| (name.clone(), value)));
+            }
+        }
+
+        if !program.keeps_locale {
+            variables.extend(LOCALE_VARIABLES.split(' ').map(|name| (name.into(), "C".into())));
+        }
+        variables.extend(requested_env);
         Ok(Self { runuser, uid, dir, umask, variables })
     }
 
@@ -225,7 +240,8 @@ fn parse_environment_file(text: &str) -> Vec<(String, String)> {
     pairs.map(|(name, value)| (name.into(), value.trim_matches(['"', '\'']).into())).collect()
 }
 
-fn is_variable_name(name: &str) -> bool {
+/// Returns whether a shell accepts `name` as the name of an environment variable.
+pub fn is_variable_name(name: &str) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }

@@ -9,7 +9,7 @@ mod output;
 mod paths;
 mod program;
 
-pub use login::PATH;
+pub use login::{PATH, is_variable_name};
 pub use paths::{Access, PathUse};
 pub use program::{Program, ProgramOutput};
 
@@ -186,7 +186,8 @@ async fn execute(
 
     // As in Python, death by a signal gives a negative code. A timeout gives 1, and appends a note
     // to the last output stream.
-    let mut outputs: Vec<String> = outputs.into_iter().map(OutputBuffer::into_text).collect();
+    let mut outputs: Vec<String> =
+        outputs.into_iter().map(|output| output_text(program, output)).collect();
     let mut retcode = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(1);
     if let (Some(note), Some(last)) = (&timed_out, outputs.last_mut()) {
         last.extend([if last.is_empty() { "" } else { "\n" }, note]);
@@ -204,6 +205,15 @@ async fn execute(
         stdout,
         stderr,
     })
+}
+
+/// Decodes one output stream of `program`.
+fn output_text(program: &Program, output: OutputBuffer) -> String {
+    let mut text = output.into_text(program.output_encoding);
+    if !program.keeps_line_breaks {
+        text.truncate(text.trim_end_matches(['\n', '\r']).len());
+    }
+    text
 }
 
 /// Reads `reader` into `output` until the end of the stream. A read error counts as the end.

@@ -1,6 +1,7 @@
 //! A bounded buffer for a command's output. It retains the beginning and the end, and counts the
 //! bytes dropped in between.
 
+use crate::python::Encoding;
 use std::collections::VecDeque;
 
 /// A buffer that retains the first `limit / 2` and the last `limit / 2` bytes of a stream. Writing
@@ -39,14 +40,22 @@ impl OutputBuffer {
         self.tail.extend(rest);
     }
 
-    /// Returns the retained text without trailing line breaks, as Salt does. A notice marks where
-    /// bytes were dropped. Invalid UTF-8 becomes replacement characters.
-    pub(crate) fn into_text(self) -> String {
+    /// Returns the retained text, decoded from `encoding` or else from UTF-8. A notice marks where
+    /// bytes were dropped. Invalid bytes become replacement characters.
+    pub(crate) fn into_text(self, encoding: Option<Encoding>) -> String {
+        let decode = |bytes: &[u8]| {
+            let is_utf8 = |encoding: &Encoding| matches!(encoding, Encoding::Utf8 { .. });
+            let other = encoding.filter(|encoding| !is_utf8(encoding));
+            other
+                .and_then(|encoding| encoding.decode(bytes))
+                .unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
+        };
+
         let tail: Vec<u8> = self.tail.into();
-        let mut text = if self.dropped == 0 {
+        if self.dropped == 0 {
             let mut bytes = self.head;
             bytes.extend_from_slice(&tail);
-            String::from_utf8_lossy(&bytes).into_owned()
+            decode(&bytes)
         } else {
             // Drop the partial lines on both sides of the gap. Secrets are masked line by line, so
             // part of a secret would go unnoticed. Only an overlong line is left cut in two.
@@ -57,15 +66,12 @@ impl OutputBuffer {
                 if_short(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
             format!(
                 "{}\n[… {} bytes of output omitted because output_bytes_max is {} …]\n{}",
-                String::from_utf8_lossy(&self.head[..end]),
+                decode(&self.head[..end]),
                 self.dropped + (self.head.len() - end + start) as u64,
                 self.limit,
-                String::from_utf8_lossy(&tail[start..])
+                decode(&tail[start..])
             )
-        };
-
-        text.truncate(text.trim_end_matches(['\n', '\r']).len());
-        text
+        }
     }
 }
 
@@ -79,7 +85,7 @@ mod tests {
         for piece in ["abc", "defg", "hi\n"] {
             output.feed(piece.as_bytes());
         }
-        assert_eq!(output.into_text(), "abcdefghi");
+        assert_eq!(output.into_text(None), "abcdefghi\n");
     }
 
     #[test]
@@ -88,7 +94,7 @@ mod tests {
             let all: Vec<u8> = (0..1000).map(|at| b'a' + (at % 26) as u8).collect();
             let mut output = OutputBuffer::new(100);
             all.chunks(chunk_len).for_each(|chunk| output.feed(chunk));
-            let text = output.into_text();
+            let text = output.into_text(None);
             assert!(text.contains("900 bytes of output omitted") && text.contains("100"), "{text}");
             assert!(text.starts_with(&String::from_utf8_lossy(&all[..50]).into_owned()));
             assert!(text.ends_with(&String::from_utf8_lossy(&all[950..]).into_owned()));

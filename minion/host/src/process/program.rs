@@ -2,6 +2,7 @@
 
 use super::paths::{Access, PathUse};
 use crate::FunctionError;
+use crate::python::Encoding;
 use saltern_wire::Value;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -33,6 +34,11 @@ pub struct Program {
     pub umask: Option<String>,
     /// Environment variables that override those of the login.
     pub env: Vec<(String, String)>,
+    /// The changes that earlier states of the run have made to the login's environment. `None`
+    /// removes a variable. The locale and `env` take precedence.
+    pub run_env: Vec<(String, Option<String>)>,
+    /// Whether to leave the locale variables alone, instead of setting them to `C`.
+    pub keeps_locale: bool,
     /// Whether to omit the login's environment variables.
     pub clean_env: bool,
     /// The text to write to the program's standard input.
@@ -41,6 +47,10 @@ pub struct Program {
     pub timeout: Option<Duration>,
     /// Whether standard error is merged into standard output.
     pub merges_output: bool,
+    /// Whether the output keeps its trailing line breaks.
+    pub keeps_line_breaks: bool,
+    /// The encoding of the output. `None` means UTF-8.
+    pub output_encoding: Option<Encoding>,
     /// The maximum number of bytes retained from each output stream.
     pub output_bytes_max: usize,
     /// The paths that the program uses. Before it starts, they are checked for links by which

@@ -9,41 +9,52 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::limit::{Limit, other_template_engine, source_in_object_store};
-use crate::process::{self, PATH, Program, ProgramOutput};
+use crate::process::{self, Program, ProgramOutput};
+use crate::python::Encoding;
 use crate::{
-    Args, ArgumentError, Context, Function, FunctionError, FunctionOutput, FunctionResult, HostMut,
+    Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
+    HostMut, source,
 };
-use futures::FutureExt;
-use saltern_wire::Value;
 use saltern_wire::function::split_command_line;
+use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::path::Path;
 
 /// The features of Salt's `cmd` module that are not built in.
 pub(super) const LIMITS: &[Limit] = &[
-    Limit::check(other_template_engine).of_states(&["cmd.*"]),
+    Limit::check(other_template_engine).of_states(&["cmd.*"]).of_functions(&["cmd.*"]),
     Limit::check(source_in_object_store).of_states(&["cmd.script", "cmd.wait_script"]),
 ];
 
 pub(super) const FUNCTIONS: &[Function] = &[
+    Function::writes("cmd.exec_code", |host, args| select("stdout", exec_code(host, args))),
+    Function::writes("cmd.exec_code_all", exec_code),
     Function::reads("cmd.has_exec", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?).is_some()).into())
     }),
-    Function::asynchronous("cmd.retcode", |context, args| {
-        run_for_field(context, args, "retcode").boxed()
+    Function::writes("cmd.retcode", |host, args| {
+        select("retcode", run_all(host, &args.clone().with("redirect_stderr", true)))
     }),
-    Function::asynchronous("cmd.run", |context, args| run(context, args).boxed()),
-    Function::asynchronous("cmd.run_all", |context, args| run_all(context, args).boxed()),
-    Function::asynchronous("cmd.run_bg", |context, args| run_bg(context, args).boxed()),
-    Function::asynchronous("cmd.run_stderr", |context, args| {
-        run_for_field(context, args, "stderr").boxed()
+    Function::writes("cmd.run", run),
+    Function::writes("cmd.run_all", run_all),
+    Function::writes("cmd.run_bg", |host, args| {
+        let started = run_all(host, &args.clone().with("bg", true))?;
+        Ok(json!({"pid": started.value["pid"]}).into())
     }),
-    Function::asynchronous("cmd.run_stdout", |context, args| {
-        run_for_field(context, args, "stdout").boxed()
-    }),
+    Function::writes("cmd.run_stderr", |host, args| select("stderr", run_all(host, args))),
+    Function::writes("cmd.run_stdout", |host, args| select("stdout", run_all(host, args))),
     Function::writes("cmd.script", run_script),
-    Function::asynchronous("cmd.shell", |context, args| run(context, args).boxed()),
+    Function::writes("cmd.script_retcode", |host, args| {
+        let is_default = !args.was_passed("template");
+        let args = if is_default { args.clone().with("template", "jinja") } else { args.clone() };
+        select("retcode", run_script(host, &args))
+    }),
+    Function::writes("cmd.shell", run),
     Function::reads("cmd.which", |host, args| {
         Ok(json!(host.which(&args.required_text("cmd")?)).into())
+    }),
+    Function::reads("cmd.which_bin", |host, args| {
+        Ok(json!(args.texts("cmds")?.iter().find_map(|name| host.which(name))).into())
     }),
 ];
 
@@ -97,40 +108,83 @@ fn command_argv(args: &Args) -> Result<Vec<String>, ArgumentError> {
     Ok(argv)
 }
 
+/// Returns `args` with the command in `parameter` and the directory in `cwd` rendered as templates,
+/// if the argument `template` is set.
+fn render_command(host: &Host, args: &Args, parameter: &str) -> Result<Args, FunctionError> {
+    let mut rendered = args.clone();
+    if args.non_empty("template").is_some() {
+        for name in [parameter, "cwd"] {
+            if let Some(text) = args.text(name)? {
+                rendered =
+                    rendered.with(name, source::render(host, args, &text, None, Map::new())?);
+            }
+        }
+    }
+    Ok(rendered)
+}
+
 /// Builds a [`Program`] that runs the command line `words` with the user, working directory,
-/// environment, stdin and timeout that `args` specify.
-fn build_program(
-    context: &Context,
-    args: &Args,
-    words: Vec<String>,
-) -> Result<Program, ArgumentError> {
+/// environment, input, output and timeout that `args` specify.
+fn build_program(host: &Host, args: &Args, words: Vec<String>) -> Result<Program, ArgumentError> {
     let mut env = args.texts_by_name("env")?;
     if let Some(prefix) = args.non_empty_text("prepend_path")? {
-        let rest = env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
+        let given = env.iter().rfind(|(name, _)| name == "PATH");
+        let rest = given.map_or_else(|| host.search_path(), |(_, path)| path.clone());
         env.push(("PATH".into(), format!("{prefix}:{rest}")));
     }
 
-    Ok(Program {
+    // Salt turns `\n` into a line break, which is hard to type on a command line.
+    let mut stdin = args.text("stdin")?;
+    if !args.flag("stdin_raw_newlines", false)? {
+        stdin = stdin.map(|text| text.replace("\\n", "\n"));
+    }
+
+    Ok(host.with_login(Program {
         words,
         runas: args.text("runas")?,
         group: args.text("group")?,
         cwd: args.text("cwd")?,
         umask: args.text("umask")?,
         env,
+        keeps_locale: !args.flag("reset_system_locale", true)?,
         clean_env: args.flag("clean_env", false)?,
-        stdin: args.text("stdin")?,
+        stdin,
         timeout: args.seconds("timeout")?,
-        merges_output: false,
-        output_bytes_max: context.output_bytes_max,
-        paths: Vec::new(),
+        merges_output: args.flag("redirect_stderr", false)?,
+        keeps_line_breaks: !args.flag("rstrip", true)?,
+        output_encoding: output_encoding(args)?,
+        output_bytes_max: host.context.output_bytes_max,
+        ..Program::default()
+    }))
+}
+
+/// Returns the encoding that the argument `output_encoding` names, or `None` if it is not set.
+///
+/// Fails if the encoding is not supported.
+pub(crate) fn output_encoding(args: &Args) -> Result<Option<Encoding>, ArgumentError> {
+    let Some(name) = args.non_empty_text("output_encoding")? else { return Ok(None) };
+    Encoding::named(Some(name.as_str())).map(Some).ok_or_else(|| {
+        ArgumentError(format!("unsupported output_encoding {name:?}; use one such as latin-1"))
     })
 }
 
-/// Wraps `value` as the function's return, with the command's exit code as its retcode. With
-/// `ignore_retcode`, the retcode is 0 unless the command timed out.
-fn return_with_retcode(args: &Args, output: &ProgramOutput, value: Value) -> FunctionResult {
-    let is_ignored = args.flag("ignore_retcode", false)? && !output.timed_out;
-    Ok(FunctionOutput { value, retcode: if is_ignored { 0 } else { output.retcode } })
+/// Wraps `program` in script(1), so that its standard output is a terminal. Its standard error stays
+/// separate, and it gets no input, as with Salt's `use_vt`.
+fn in_terminal(mut program: Program) -> Program {
+    // script(1) runs its command with `$SHELL`, which may be `nologin`.
+    const START: &str =
+        r#"SALTERN_SHELL=$SHELL SHELL=/bin/sh exec script -qefc "$0" /dev/null 3>&2"#;
+
+    let line = format!(
+        "SHELL=$SALTERN_SHELL; unset SALTERN_SHELL; exec {} 2>&3 3>&-",
+        script::quote(&program.words)
+    );
+    let executable = program.words.first().filter(|word| word.contains('/')).cloned();
+    program.words = vec!["/bin/sh".into(), "-c".into(), START.into(), line];
+    program.stdin = None;
+    program.merges_output = false;
+    program.keeps_line_breaks = true;
+    program.uses(executable, Access::Execute)
 }
 
 /// Sets the exit code of a finished command to 0 if `success_retcodes`, `success_stdout` or
@@ -139,78 +193,56 @@ fn apply_success_rules(
     args: &Args,
     finished: ProgramOutput,
 ) -> Result<ProgramOutput, ArgumentError> {
-    let contains_any = |output: &str, argument| {
-        args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)))
+    // Each rule is a list, or a string with commas between its items.
+    let items = |argument: &str| match args.get(argument).and_then(Value::as_str) {
+        Some(text) => Ok(text.split(',').map(|item| item.trim().to_owned()).collect()),
+        None => args.texts(argument),
     };
+    let contains_any = |output: &str, argument: &str| {
+        items(argument).map(|texts| texts.iter().any(|text| output.contains(text)))
+    };
+
     let is_success = if finished.timed_out {
         args.flag("ignore_timeout", false)?
     } else {
-        args.texts("success_retcodes")?.contains(&finished.retcode.to_string())
+        items("success_retcodes")?.contains(&finished.retcode.to_string())
             || contains_any(&finished.stdout, "success_stdout")?
             || contains_any(&finished.stderr, "success_stderr")?
     };
     Ok(ProgramOutput { retcode: if is_success { 0 } else { finished.retcode }, ..finished })
 }
 
-/// Runs the program of a `cmd` state or of `cmd.script`. Its exit code becomes 0 if the argument
-/// `success_retcodes`, `success_stdout` or `success_stderr` matches.
-///
-/// Trailing whitespace is trimmed from stdout and stderr. With `hide_output`, both are returned
-/// empty.
+/// Runs the program of a `cmd` function or state to its end, and obeys the arguments `use_vt`,
+/// `hide_output` and `success_*`.
 fn run_with_success_rules(
     host: &HostMut,
     args: &Args,
-    program: &Program,
+    program: Program,
 ) -> Result<ProgramOutput, FunctionError> {
     let is_hidden = args.flag("hide_output", false)?;
-    let mut finished = apply_success_rules(
-        args,
-        host.change(|| host.block_on(process::run(&host.context, program)))?,
-    )?;
-    for output in [&mut finished.stdout, &mut finished.stderr] {
-        output.truncate(if is_hidden { 0 } else { output.trim_end().len() });
+    let uses_terminal = args.flag("use_vt", false)?;
+    let program = if uses_terminal { in_terminal(program) } else { program };
+
+    let mut finished = host.change(|| host.block_on(process::run(&host.context, &program)))?;
+    if uses_terminal {
+        finished.stdout = finished.stdout.replace("\r\n", "\n");
+    }
+    if !program.keeps_line_breaks {
+        for output in [&mut finished.stdout, &mut finished.stderr] {
+            output.truncate(output.trim_end().len());
+        }
+    }
+
+    let mut finished = apply_success_rules(args, finished)?;
+    if is_hidden {
+        finished.stdout.clear();
+        finished.stderr.clear();
     }
     Ok(finished)
 }
 
-/// Implements `cmd.script`: fetches a script into a temporary file and runs it.
-fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
-    let shell = args.text("shell")?.unwrap_or_else(default_shell);
-    let program = host.with_login(build_program(&host.context, args, vec![shell, "-c".into()])?);
-    let arguments = script::arguments(args)?;
-
-    let file = script::write(host, &program, &script::fetch_content(host, args)?)?;
-    let output = run_with_success_rules(host, args, &script::command(program, &file, arguments))?;
-    return_with_retcode(args, &output, output.to_value())
-}
-
-/// Implements `cmd.run` and `cmd.shell`, which return the combined stdout and stderr of a command.
-async fn run(context: Context, args: Args) -> FunctionResult {
-    let program =
-        Program { merges_output: true, ..build_program(&context, &args, command_argv(&args)?)? };
-    let output = apply_success_rules(&args, process::run(&context, &program).await?)?;
-    return_with_retcode(&args, &output, json!(output.stdout))
-}
-
-/// Implements `cmd.run_all`, which returns a command's pid, exit code, stdout and stderr.
-async fn run_all(context: Context, args: Args) -> FunctionResult {
-    let output = apply_success_rules(
-        &args,
-        process::run(&context, &build_program(&context, &args, command_argv(&args)?)?).await?,
-    )?;
-    return_with_retcode(&args, &output, output.to_value())
-}
-
-/// Runs a command and returns only one part of its result. `key` is `retcode`, `stdout` or
-/// `stderr`.
-async fn run_for_field(context: Context, args: Args, key: &str) -> FunctionResult {
-    let all = run_all(context, args).await?;
-    Ok(FunctionOutput { value: all.value[key].clone(), ..all })
-}
-
-/// Implements `cmd.run_bg`, which starts a command in the background and returns its pid.
-async fn run_bg(context: Context, args: Args) -> FunctionResult {
-    let program = build_program(&context, &args, command_argv(&args)?)?;
+/// Starts `program` in the background, and returns a result in the format of `cmd.run_all`.
+fn start_in_background(host: &HostMut, program: Program) -> Result<Value, FunctionError> {
     if program.stdin.is_some() || program.timeout.is_some() {
         return Err(ArgumentError(
             "stdin and timeout are not supported for a background command; use cmd.run with \
@@ -219,5 +251,81 @@ async fn run_bg(context: Context, args: Args) -> FunctionResult {
         )
         .into());
     }
-    Ok(json!({ "pid": process::start(&context, &program).await? }).into())
+
+    let pid = host.change(|| host.block_on(process::start(&host.context, &program)))?;
+    Ok(json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""}))
+}
+
+/// Runs the program of an execution function, and returns its pid, exit code, stdout and stderr.
+///
+/// The exit code is also the function's retcode. With `ignore_retcode`, the retcode is 0 unless the
+/// command timed out.
+fn run_program(host: &HostMut, args: &Args, program: Program) -> FunctionResult {
+    let is_usable = |cwd: &str| cwd.is_empty() || (cwd.starts_with('/') && Path::new(cwd).is_dir());
+    if let Some(cwd) = program.cwd.as_deref().filter(|cwd| !is_usable(cwd)) {
+        return Err(FunctionError::Failed(format!(
+            "Specified cwd '{cwd}' either not absolute or does not exist"
+        )));
+    }
+    if args.flag("bg", false)? {
+        return Ok(start_in_background(host, program)?.into());
+    }
+
+    let output = run_with_success_rules(host, args, program)?;
+    let is_ignored = args.flag("ignore_retcode", false)? && !output.timed_out;
+    Ok(FunctionOutput {
+        value: output.to_value(),
+        retcode: if is_ignored { 0 } else { output.retcode },
+    })
+}
+
+/// Returns only one part of a result of [`run_program`]. `key` is `retcode`, `stdout` or `stderr`.
+fn select(key: &str, result: FunctionResult) -> FunctionResult {
+    result.map(|mut all| FunctionOutput { value: all.value[key].take(), retcode: all.retcode })
+}
+
+/// Implements `cmd.run_all`.
+fn run_all(host: &HostMut, args: &Args) -> FunctionResult {
+    let args = render_command(host, args, "cmd")?;
+    run_program(host, &args, build_program(host, &args, command_argv(&args)?)?)
+}
+
+/// Implements `cmd.run` and `cmd.shell`, which return the combined stdout and stderr of a command.
+fn run(host: &HostMut, args: &Args) -> FunctionResult {
+    let args = args.clone().with_default("redirect_stderr", true);
+    let returned = select("stdout", run_all(host, &args))?;
+
+    // Salt raises the error where it logs the failure, so it raises none for a quiet command.
+    let is_quiet = args.text("output_loglevel")?.is_some_and(|level| level == "quiet");
+    if returned.retcode != 0 && args.flag("raise_err", false)? && !is_quiet {
+        return Err(FunctionError::Failed(crate::python::text(&returned.value)));
+    }
+    Ok(returned)
+}
+
+/// Implements `cmd.script`: fetches a script into a temporary file and runs it.
+fn run_script(host: &HostMut, args: &Args) -> FunctionResult {
+    let shell = args.text("shell")?.unwrap_or_else(default_shell);
+    let program = build_program(host, args, vec![shell, "-c".into()])?;
+    let arguments = script::arguments(args)?;
+
+    let content = script::fetch_content(host, args)?;
+    let file = script::write(host, &program, &script::suffix(args), &content)?;
+    let returned = run_program(host, args, script::command(program, &file, arguments))?;
+    if args.flag("bg", false)? {
+        // The background shell may not have opened the file yet.
+        file.keep();
+    }
+    Ok(returned)
+}
+
+/// Implements `cmd.exec_code_all`: writes `code` to a temporary file and passes it to the
+/// interpreter `lang`.
+fn exec_code(host: &HostMut, args: &Args) -> FunctionResult {
+    let program = build_program(host, args, vec![args.required_text("lang")?])?;
+
+    // The interpreter only reads the file, so a `/tmp` with `noexec` is no reason to use `cwd`.
+    let code = args.required_text("code")?;
+    let file = script::write(host, &program.clone().cwd(None), "", code.as_bytes())?;
+    run_program(host, args, program.arg(file.path().to_string_lossy()).args(args.texts("args")?))
 }

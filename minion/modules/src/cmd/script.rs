@@ -24,8 +24,19 @@ pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, Functio
     }
 }
 
+/// Returns the extension of the script in the `source` argument with its dot, or an empty string.
+/// The temporary file keeps it, because interpreters such as Node.js depend on it.
+pub(super) fn suffix(args: &Args) -> String {
+    let url = args.get("source").and_then(Value::as_str).unwrap_or_default();
+    let path = url.split('?').next().unwrap_or_default();
+    let extension = Path::new(path).extension().and_then(|extension| extension.to_str());
+    extension
+        .filter(|extension| extension.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+        .map_or_else(String::new, |extension| format!(".{extension}"))
+}
+
 /// Writes `content` to an executable temporary file that belongs to the user who will run
-/// `program`.
+/// `program`. The file's name ends with `suffix`.
 ///
 /// The file is created in the program's `cwd`, which lets callers avoid a `/tmp` that is mounted
 /// with `noexec`. The system's temporary directory is used if there is no absolute `cwd`, or if
@@ -35,11 +46,12 @@ pub(crate) fn fetch_content(host: &Host, args: &Args) -> Result<Vec<u8>, Functio
 pub(super) fn write(
     host: &Host,
     program: &Program,
+    suffix: &str,
     content: &[u8],
 ) -> Result<TemporaryFile, FunctionError> {
     let uid = program.runas.as_ref().and_then(|user| host.uid(user));
     let write_into = |directory: &Path| -> std::io::Result<TemporaryFile> {
-        let (script, mut file) = TemporaryFile::create(directory, "", uid, uid)?;
+        let (script, mut file) = TemporaryFile::create(directory, suffix, uid, uid)?;
         file.write_all(content)?;
         Permissions { uid, ..Permissions::mode(0o500) }.apply(&file)?;
         Ok(script)
@@ -76,8 +88,12 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
 /// The words are quoted instead of passed as `"$@"`, which shells such as fish and csh lack.
 pub(super) fn command(shell: Program, script: &TemporaryFile, arguments: Vec<String>) -> Program {
     let words = [vec![script.path().to_string_lossy().into_owned()], arguments].concat();
+    shell.arg(quote(&words))
+}
 
+/// Joins `words` into a command line from which a shell gets exactly these words.
+pub(super) fn quote(words: &[String]) -> String {
     // A NUL byte is left for the start of the process to report.
     let line = shlex::Quoter::new().allow_nul(true).join(words.iter().map(String::as_str));
-    shell.arg(line.expect("only a NUL byte cannot be quoted").as_str())
+    line.expect("only a NUL byte cannot be quoted")
 }

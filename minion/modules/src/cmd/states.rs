@@ -6,7 +6,6 @@
 
 use super::script;
 use crate::host::without_password;
-use crate::process;
 use crate::{
     Access, Args, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
     StateFunction, StateResult, parameters, python,
@@ -56,13 +55,9 @@ type ExecuteFn = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 /// Checks the `cmd.run` state, and returns a change that runs the command.
 fn check_command(host: &Host, args: &Args) -> CheckResult {
     check_execution(host, args, '"', |host, args| {
-        let name = command_line(args);
-        execute(
-            host,
-            args,
-            shell_program(host, args)?.arg(&name),
-            format!("Command \"{name}\" run"),
-        )
+        let rendered = super::render_command(host, args, "name")?;
+        let program = shell_program(host, &rendered)?.arg(command_line(&rendered));
+        execute(host, args, program, format!("Command \"{}\" run", command_line(args)))
     })
 }
 
@@ -73,11 +68,9 @@ fn check_script(host: &Host, args: &Args) -> CheckResult {
         let name = command_line(args);
         let (source, inline_args) = name.split_once(' ').unwrap_or((&name, ""));
         let program = shell_program(host, args)?;
-        let file = script::write(
-            host,
-            &program,
-            &script::fetch_content(host, &args.clone().with_default("source", source))?,
-        )?;
+        let with_source = args.clone().with_default("source", source);
+        let content = script::fetch_content(host, &with_source)?;
+        let file = script::write(host, &program, &script::suffix(&with_source), &content)?;
 
         let arguments = match args.non_empty("args") {
             Some(_) => script::arguments(args)?,
@@ -134,8 +127,7 @@ fn shell_program(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         .and_then(Value::as_str)
         .or_else(|| host.grain("shell"))
         .unwrap_or("/bin/sh");
-    let program = super::build_program(&host.context, args, vec![shell.into(), "-c".into()])?;
-    Ok(host.with_login(program))
+    Ok(super::build_program(host, args, vec![shell.into(), "-c".into()])?)
 }
 
 /// Wraps `program` so that it runs in a chroot at `root`.
@@ -186,19 +178,18 @@ fn execute(
     }
 
     if args.flag("bg", false)? {
-        let pid = host.block_on(process::start(&host.context, &program))?;
-        return Ok(StateResult::new(
-            comment,
-            json!({"pid": pid, "retcode": null, "stdout": "", "stderr": ""}),
-        ));
+        // As in Salt, a background command gets no input.
+        let program = Program { stdin: None, ..program };
+        return Ok(StateResult::new(comment, super::start_in_background(host, program)?));
     }
 
-    let output = super::run_with_success_rules(host, args, &program)?;
+    let has_runas = program.runas.is_some();
+    let output = super::run_with_success_rules(host, args, program)?;
     let mut report = StateResult {
         result: Some(output.retcode == 0),
         ..StateResult::new(comment, output.to_value())
     };
-    if args.get("user").is_some() && program.runas.is_none() {
+    if args.get("user").is_some() && !has_runas {
         report.warnings.push(
             "The argument 'user' has no effect, as in Salt. Use 'runas' to run the command as \
              another user."

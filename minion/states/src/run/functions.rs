@@ -74,7 +74,7 @@ impl Engine {
             if entry.is_some_and(|entry| entry.has_parameter("saltenv")) {
                 call.keywords.insert("__env__".into(), self.run_context.environment().into());
             }
-            return modules::call(&self.host, &call);
+            return modules::call_directly(&self.host, &call);
         };
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;

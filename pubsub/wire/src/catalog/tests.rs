@@ -66,26 +66,27 @@ fn only_these_functions_run_without_a_journal_entry() {
 fn only_these_functions_are_strictly_read_only_without_being_pure() {
     let expected = "
         alternatives.check_exists alternatives.check_installed alternatives.display
-        alternatives.show_current alternatives.show_link cmd.has_exec cmd.which cp.hash_file
-        cp.is_cached cron.list_tab cron.ls cron.raw_cron disk.blkid disk.inodeusage disk.percent
-        disk.usage file.basename file.check_hash file.contains file.contains_regex
+        alternatives.show_current alternatives.show_link cmd.has_exec cmd.which cmd.which_bin
+        cp.hash_file cp.is_cached cron.list_tab cron.ls cron.raw_cron disk.blkid disk.inodeusage
+        disk.percent disk.usage file.basename file.check_hash file.contains file.contains_regex
         file.directory_exists file.dirname file.diskusage file.file_exists file.find file.get_gid
         file.get_group file.get_hash file.get_mode file.get_sum file.get_uid file.get_user
-        file.gid_to_group file.grep file.group_to_gid file.is_link file.is_bin_file file.is_empty file.is_text_file file.list_files file.join file.normpath
-        file.path_exists_glob file.read file.readdir file.readlink file.search file.stats
-        file.uid_to_user file.user_to_uid group.getent group.info pkg.file_list pkg.list_pkgs
-        pkg.list_repos pkg.owner pkg.version pkg.version_cmp ps.boot_time ps.cpu_percent
-        ps.disk_usage ps.get_pid_list ps.network_io_counters ps.num_cpus ps.pgrep ps.proc_info
-        ps.swap_memory ps.top ps.total_physical_memory ps.virtual_memory service.available
-        service.disabled service.enabled service.get_all service.get_disabled service.get_enabled
-        service.get_running service.masked service.missing service.show service.status status.time
-        sys.argspec sys.doc sys.list_functions sys.list_modules sys.list_state_functions
-        sys.list_state_modules sys.state_argspec sys.state_doc sysctl.get sysctl.show
-        system.get_computer_desc system.get_computer_name system.get_system_date
-        system.get_system_date_time system.get_system_time test.conf_test test.provider
-        test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset timezone.get_zone
-        timezone.get_zonecode timezone.zone_compare user.getent user.info user.list_groups
-        user.list_users user.primary_group
+        file.gid_to_group file.grep file.group_to_gid file.is_bin_file file.is_empty file.is_link
+        file.is_text_file file.join file.list_files file.normpath file.path_exists_glob file.read
+        file.readdir file.readlink file.search file.stats file.uid_to_user file.user_to_uid
+        group.getent group.info pkg.file_list pkg.list_pkgs pkg.list_repos pkg.owner pkg.version
+        pkg.version_cmp ps.boot_time ps.cpu_percent ps.disk_usage ps.get_pid_list
+        ps.network_io_counters ps.num_cpus ps.pgrep ps.proc_info ps.swap_memory ps.top
+        ps.total_physical_memory ps.virtual_memory service.available service.disabled
+        service.enabled service.get_all service.get_disabled service.get_enabled service.get_running
+        service.masked service.missing service.show service.status status.time sys.argspec sys.doc
+        sys.list_functions sys.list_modules sys.list_state_functions sys.list_state_modules
+        sys.state_argspec sys.state_doc sysctl.get sysctl.show system.get_computer_desc
+        system.get_computer_name system.get_system_date system.get_system_date_time
+        system.get_system_time test.conf_test test.provider test.rand_str test.random_hash
+        timezone.get_hwclock timezone.get_offset timezone.get_zone timezone.get_zonecode
+        timezone.zone_compare user.getent user.info user.list_groups user.list_users
+        user.primary_group
     ";
     assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
 }
@@ -185,9 +186,11 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
-        cp.get_dir:template cp.get_file:template pillar.data:pillar pillar.items:pillar
-        pkg.install:sources state.apply:pillar state.apply_plan:pillar state.deploy:pillar
-        state.high:pillar state.highstate:pillar state.plan:pillar state.show_highstate:pillar
+        cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template
+        cmd.run_stderr:template cmd.run_stdout:template cmd.shell:template cp.get_dir:template
+        cp.get_file:template pillar.data:pillar pillar.items:pillar pkg.install:sources
+        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
+        state.highstate:pillar state.plan:pillar state.show_highstate:pillar
         state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
         state.sls_id:pillar state.template_str:pillar state.test:pillar state.top:pillar

@@ -201,3 +201,37 @@ fn another_user_starts_below_a_directory_that_only_root_may_enter() {
     // The user's own link must not give the same access.
     assert_eq!(run_in("/own/link").result, Some(false));
 }
+
+#[test]
+fn the_arguments_of_a_command_shape_its_input_and_output() {
+    let host = Sandbox::new("echo 'exit 3' >srv/three; echo 'echo ${0##*.}' >srv/s.ext");
+
+    for (line, expected) in [
+        (r"cmd.run cat 'stdin=a\nb'", json!("a\nb")),
+        (r"cmd.run cat 'stdin=a\nb' stdin_raw_newlines=True", json!(r"a\nb")),
+        (r#"cmd.run 'echo "a "'"#, json!("a")),
+        ("cmd.run 'echo a' rstrip=False", json!("a\n")),
+        ("cmd.run 'echo a' hide_output=True", json!("")),
+        ("cmd.shell 'echo a >&2' redirect_stderr=False", json!("")),
+        (r#"cmd.run 'printf "\351"' output_encoding=latin-1"#, json!("é")),
+        ("cmd.shell 'echo x$LC_PAPER' reset_system_locale=False clean_env=True", json!("x")),
+        ("cmd.retcode 'ls /nonesuch' success_stdout='other, nonesuch'", json!(0)),
+        ("cmd.retcode false success_retcodes=2,1", json!(0)),
+        ("cmd.shell 'test -t 1 && echo tty; echo no >&2' use_vt=True", json!("tty\n")),
+        ("cmd.exec_code sh 'echo $2' args=[a,b]", json!("b")),
+        ("cmd.script_retcode salt://three template='' password=unused", json!(3)),
+        ("cmd.which_bin [nonesuch,sh]", host.call("cmd.which sh")),
+    ] {
+        assert_eq!(host.call(line), expected, "{line}");
+    }
+    assert_eq!(host.call("cmd.script salt://s.ext")["stdout"], "ext");
+    assert_eq!(host.call("cmd.exec_code_all sh 'exit 4'")["retcode"], 4);
+
+    // The sandbox renders a template as the list of the variables that it names.
+    let rendered = host.call("cmd.run_all x template=jinja python_shell=True");
+    assert!(rendered["stderr"].as_str().is_some_and(|error| error.contains("[null]")));
+
+    host.assert_call_fails("cmd.run 'ls /nonesuch' raise_err=True", "nonesuch");
+    host.assert_call_fails("cmd.run true cwd=tmp", "either not absolute or does not exist");
+    host.assert_call_fails("cmd.run true output_encoding=x", "unsupported output_encoding");
+}
