@@ -4,21 +4,34 @@
 //! package manager, and first completes the work of an interrupted one. apt is told never to
 //! interpret a package name as a regular expression.
 
-use super::inventory;
 use super::provider::{
-    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
-    is_download_only,
+    AlteredFile, AvailableVersions, Download, Holds, InstallItem, Inventory, PackageProvider,
+    Versions, configured_environment, is_download_only, run_when_unlocked,
 };
 use super::version::VersionScheme;
+use super::{info, inventory};
 use crate::{Access, Args, FunctionError, Host, HostMut, Program, ProgramOutput};
 use saltern_wire::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
-use std::time::Duration;
 
-/// The default number of seconds to wait for the package manager's lock. It is long enough for the
-/// daily run of unattended-upgrades, and short enough for an operator who is waiting.
-const LOCK_TIMEOUT_S: u32 = 120;
+/// The keys of `pkg.info_installed`, each with the placeholder of `dpkg-query` for its value.
+/// `status` only serves to select the installed packages.
+const INFO_FIELDS: &[(&str, &str)] = &[
+    ("status", "${db:Status-Status}"),
+    ("name", "${Package}"),
+    ("revision", "${binary:Revision}"),
+    ("architecture", "${Architecture}"),
+    ("packager", "${Maintainer}"),
+    ("summary", "${Summary}"),
+    ("source", "${source:Package}"),
+    ("version", "${Version}"),
+    ("group", "${Section}"),
+    ("vendor", "${Origin}"),
+    ("url", "${Homepage}"),
+    ("install_date", "${db-fsys:Last-Modified}"),
+    ("description", "${Description}"),
+];
 
 /// The output format for `dpkg-query`: name, version, selection, status and provided names.
 const INVENTORY_FORMAT: &str = r"${Package}:${Architecture}\t${Version}\t${db:Status-Want}\t${db:Status-Status}\t${Provides}\n";
@@ -99,8 +112,8 @@ impl PackageProvider for Apt {
             return Ok(Map::new().into());
         }
 
-        let update =
-            host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
+        let update = configured_environment(host, "aptpkg", host.tool("apt-get -q update"))?
+            .args(args.switches(&[("failhard", "--error-on=any")])?);
 
         // Report each index as Salt does: true if fetched, false on error, null if unchanged. A
         // line reads like `Get:1 http://host stable InRelease [151 kB]`.
@@ -115,11 +128,7 @@ impl PackageProvider for Apt {
             Some((index.split(" [").next()?.to_owned(), fetched))
         };
 
-        Ok(run_when_unlocked(host, &update, args)?
-            .checked()?
-            .lines()
-            .filter_map(parse_index_line)
-            .collect())
+        Ok(run_apt(host, &update, args)?.checked()?.lines().filter_map(parse_index_line).collect())
     }
 
     fn available_versions(
@@ -177,6 +186,37 @@ impl PackageProvider for Apt {
         host.output(&host.tool("dpkg-deb --field").args([file, "Version"]))
     }
 
+    fn downloads(&self, host: &Host) -> Result<Vec<Download>, FunctionError> {
+        Download::find(host, self, &["/var/cache/apt"], |host, file| {
+            let show = host.tool("dpkg-deb --showformat=${Package}:${Architecture} --show");
+            Ok(Self.normalize(host, &host.output(&show.arg(file))?).to_owned())
+        })
+    }
+
+    fn info(&self, host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
+        let query =
+            host.tool("dpkg-query --show --showformat").arg(info::query_format(INFO_FIELDS));
+        let output = host.query(&query.args(names))?;
+        if output.retcode != 0 && !args.flag("failhard", true)? {
+            return Ok(Map::new());
+        }
+
+        let mut packages = Map::new();
+        for mut record in info::parse_records(&output.checked()?, INFO_FIELDS) {
+            let Some(Value::String(name)) = record.get("name").cloned() else { continue };
+            if record.shift_remove("status").is_none_or(|status| status != "installed") {
+                continue;
+            }
+
+            let licenses = licenses(host, &name)?;
+            if !licenses.is_empty() {
+                record.insert("license".into(), licenses.into());
+            }
+            packages.insert(name, record.into());
+        }
+        Ok(packages)
+    }
+
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
         let output = host.query(&host.tool("dpkg-query --search --").arg(path))?.stdout;
         // Use the last line, because lines about diversions come first.
@@ -230,6 +270,7 @@ impl PackageProvider for Apt {
         let install = installer(host, args)?
             .args(reinstall.then_some("--reinstall"))
             .args(is_pinned.then_some("--allow-downgrades"))
+            .timeout(args.seconds("timeout")?)
             .arg("install");
         run_transaction(host, install.args(items.iter().map(|item| item.to_argument('='))), args)
     }
@@ -254,6 +295,10 @@ impl PackageProvider for Apt {
             installer(host, args)?.arg(upgrade_verb(args.flag("dist_upgrade", false)?)),
             args,
         )
+    }
+
+    fn holds(&self, host: &Host) -> Result<Holds, FunctionError> {
+        Ok(inventory(host)?.held.iter().map(|name| (name.clone(), String::new())).collect())
     }
 
     fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), FunctionError> {
@@ -299,14 +344,14 @@ fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<
 
     // Runs a program with all prompts switched off. The state's `env` takes precedence.
     let run = |program: Program| {
-        let unattended = program
+        let unattended = configured_environment(host, "aptpkg", program)?
             .env("DEBIAN_FRONTEND", "noninteractive")
             .env("APT_LISTBUGS_FRONTEND", "none")
             .env("APT_LISTCHANGES_FRONTEND", "none")
             .env("UCF_FORCE_CONFFOLD", "1");
         let program =
             variables.iter().fold(unattended, |program, (name, value)| program.env(name, value));
-        host.change(|| run_when_unlocked(host, &program, args))
+        host.change(|| run_apt(host, &program, args))
     };
 
     // An interrupted dpkg leaves unfinished packages, or entries in its journal directory.
@@ -344,34 +389,19 @@ fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<
         .map(drop)
 }
 
-/// Runs an apt command, and retries once a second while another process holds a lock. Fails after
-/// `lock_timeout` seconds.
+/// Runs an apt command as soon as no other process holds one of apt's locks.
 ///
 /// apt's own option to wait is not enough, because it does not cover the locks on the indexes and
 /// on the downloads.
-fn run_when_unlocked(
-    host: &Host,
-    program: &Program,
-    args: &Args,
-) -> Result<ProgramOutput, FunctionError> {
-    let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
-    let mut waited_s = 0;
-    loop {
-        let output = host.query(program)?;
-        let Some(lock_message) =
-            output.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
-        else {
-            return Ok(output);
-        };
+fn run_apt(host: &Host, program: &Program, args: &Args) -> Result<ProgramOutput, FunctionError> {
+    run_when_unlocked(host, program, args, |output| {
+        output.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
+    })
+}
 
-        if waited_s == timeout_s {
-            return Err(FunctionError::Failed(format!(
-                "timed out after {timeout_s} s waiting for the package manager's lock \
-                 ({lock_message}); try again when that process has exited, or raise lock_timeout"
-            )));
-        }
-
-        host.sleep(Duration::from_secs(1))?;
-        waited_s += 1;
-    }
+/// Returns the licences that the copyright file of the package `name` lists, separated by commas.
+fn licenses(host: &Host, name: &str) -> Result<String, FunctionError> {
+    let copyright = host.read_text(format!("/usr/share/doc/{name}/copyright"))?.unwrap_or_default();
+    let listed = copyright.lines().filter_map(|line| line.strip_prefix("License:")).map(str::trim);
+    Ok(Vec::from_iter(BTreeSet::from_iter(listed)).join(", "))
 }

@@ -1,12 +1,13 @@
 //! The package provider for dnf and rpm.
 
 use super::provider::{
-    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
-    is_download_only,
+    AlteredFile, AvailableVersions, Download, Group, Holds, InstallItem, Inventory,
+    PackageProvider, Versions, configured_environment, is_download_only,
 };
+use super::rpm;
 use super::version::VersionScheme;
 use crate::{Args, FunctionError, Host, HostMut, Program};
-use saltern_wire::Value;
+use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 
 /// The parameters that have a value, each with its dnf option.
@@ -58,25 +59,11 @@ impl PackageProvider for Dnf {
     }
 
     fn normalize<'a>(&self, host: &Host, name: &'a str) -> &'a str {
-        let is_native =
-            |arch: &str| matches!(arch, "noarch" | "(none)") || host.grain("cpuarch") == Some(arch);
-        name.rsplit_once('.').filter(|(_, arch)| is_native(arch)).map_or(name, |(name, _)| name)
+        rpm::normalize(host, name)
     }
 
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError> {
-        let query = host
-            .tool("rpm --query --all --queryformat")
-            .arg(r"%{NAME}.%{ARCH} %{EVR}[ %{PROVIDENAME}]\n");
-        let mut inventory = Inventory::default();
-        for line in host.output(&query)?.lines() {
-            let mut words = line.split(' ');
-            let (Some(name), Some(version)) = (words.next(), words.next()) else { continue };
-            let versions =
-                inventory.installed.entry(self.normalize(host, name).into()).or_default();
-            versions.extend([if versions.is_empty() { "" } else { "," }, version]);
-            inventory.provided.extend(words.map(Into::into));
-        }
-        Ok(inventory)
+        rpm::inventory(host)
     }
 
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
@@ -107,23 +94,27 @@ impl PackageProvider for Dnf {
     }
 
     fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError> {
-        host.output(&host.tool("rpm --query --queryformat %{EVR} --package").arg(file))
+        rpm::version_in(host, file)
+    }
+
+    fn downloads(&self, host: &Host) -> Result<Vec<Download>, FunctionError> {
+        Download::find(host, self, &["/var/cache/dnf", "/var/cache/libdnf5"], rpm::name_in)
+    }
+
+    fn info(&self, host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
+        rpm::info(host, names, args)
     }
 
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
-        let output =
-            host.query(&host.tool(r"rpm --query --queryformat %{NAME}\n --file --").arg(path))?;
-        Ok(output.checked().unwrap_or_default())
+        rpm::owner(host, path)
     }
 
     fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {
-        host.output(&host.tool("rpm --query --list").arg(name))
+        rpm::files(host, name)
     }
 
     fn altered_files(&self, host: &Host, name: &str) -> Result<Vec<AlteredFile>, FunctionError> {
-        Ok(AlteredFile::parse(
-            &host.query(&host.tool("rpm --verify --nodeps --noscripts").arg(name))?.stdout,
-        ))
+        rpm::altered_files(host, name)
     }
 
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
@@ -142,7 +133,22 @@ impl PackageProvider for Dnf {
         args: &Args,
     ) -> Result<(), FunctionError> {
         let install = dnf(host, args)?.arg(if reinstall { "reinstall" } else { "install" });
-        host.run(&install.args(items.iter().map(|item| item.to_argument('-'))))?.checked().map(drop)
+        let install = install.args(items.iter().map(|item| item.to_argument('-')));
+        if !args.flag("update_holds", false)? {
+            return host.execute(&install);
+        }
+
+        // A lock names a version, so it is set again afterwards, even if dnf has failed. A host
+        // without the plugin has no locks.
+        let mut held = Vec::from_iter(self.holds(host).unwrap_or_default().into_keys());
+        held.retain(|name| items.iter().any(|item| item.name() == Some(name.as_str())));
+        if held.is_empty() {
+            return host.execute(&install);
+        }
+        self.hold(host, &held, false)?;
+        let result = host.execute(&install);
+        self.hold(host, &held, true)?;
+        result
     }
 
     fn remove(
@@ -158,12 +164,82 @@ impl PackageProvider for Dnf {
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         host.run(&dnf(host, args)?.arg("upgrade"))?.checked().map(drop)
     }
+
+    /// Lists the locks of dnf's plugin `versionlock`.
+    fn holds(&self, host: &Host) -> Result<Holds, FunctionError> {
+        let output = host.output(&host.tool("dnf --quiet versionlock list"))?;
+
+        // dnf 4 prints `NAME-EPOCH:VERSION-RELEASE.*`, and dnf 5 prints `Package name: NAME`. A
+        // leading `!` marks an excluded version, which is not a hold.
+        let mut holds = Holds::new();
+        for line in output.lines().filter(|line| !line.starts_with('!')) {
+            let name = line.strip_prefix("Package name: ").or_else(|| {
+                let (name_and_epoch, _) = line.strip_suffix(".*")?.split_once(':')?;
+                Some(name_and_epoch.rsplit_once('-')?.0)
+            });
+            holds.extend(name.map(|name| (name.to_owned(), String::new())));
+        }
+        Ok(holds)
+    }
+
+    fn hold(&self, host: &HostMut, names: &[String], held: bool) -> Result<(), FunctionError> {
+        let versionlock = host.tool("dnf --quiet versionlock");
+        host.execute(&versionlock.arg(if held { "add" } else { "delete" }).args(names))
+    }
+
+    /// Returns the packages of a group. An environment group has the packages of all its groups.
+    fn group(&self, host: &Host, name: &str, args: &Args) -> Result<Option<Group>, FunctionError> {
+        let describe = |name: &str| host.output(&dnf(host, args)?.args(["group", "info", name]));
+        let description = describe(name)?;
+        if description.is_empty() {
+            return Ok(None);
+        }
+
+        let mut group = Group::default();
+        for member in add_members(&mut group, &description) {
+            add_members(&mut group, &describe(&member)?);
+        }
+        Ok(Some(group))
+    }
+}
+
+/// Adds the packages in the output of `dnf group info` to `group`. Returns the names of the groups
+/// that the output lists as members.
+///
+/// dnf 4 prints a heading such as `Default Packages:` with one member on each following line. dnf 5
+/// prints the first member after the heading's colon, and the others after a colon alone.
+fn add_members(group: &mut Group, description: &str) -> Vec<String> {
+    let mut member_groups = Vec::new();
+    let mut heading = String::new();
+    for line in description.lines() {
+        let (label, member) = line.split_once(':').unwrap_or(("", line));
+        if !label.trim().is_empty() {
+            heading = label.trim().to_lowercase();
+        }
+
+        let list = match heading.as_str() {
+            "mandatory packages" => &mut group.mandatory,
+            "default packages" => &mut group.default,
+            "optional packages" => &mut group.optional,
+            "mandatory groups" | "default groups" | "optional groups" => &mut member_groups,
+            _ => continue,
+        };
+        list.extend(Some(member.trim().to_owned()).filter(|member| !member.is_empty()));
+    }
+    member_groups
 }
 
 /// Builds a non-interactive `dnf` command with the options that `args` request.
 fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
-    Ok(host
-        .tool("dnf --quiet --assumeyes")
+    // As in Salt, a single repository overrides the lists of repositories.
+    let mut args = args.clone();
+    if args.non_empty("fromrepo").or(args.non_empty("repo")).is_some() {
+        args = args.with("enablerepo", Value::Null).with("disablerepo", Value::Null);
+    }
+    let settings = args.items("setopt")?;
+    let args = &args.with("setopt", settings);
+
+    Ok(configured_environment(host, "yumpkg", host.tool("dnf --quiet --assumeyes"))?
         .args(args.options(OPTIONS)?)
         .args(args.switches(SWITCHES)?)
         .args(is_download_only(args)?.then_some("--downloadonly")))

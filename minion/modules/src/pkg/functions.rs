@@ -1,9 +1,11 @@
 //! The `pkg.*` execution functions.
 
-use super::install::{InstallPlan, package_names};
+use super::downloaded::list_downloaded;
+use super::hold::set_held;
+use super::install::InstallPlan;
 use super::requested::{RequestedPackage, VersionRequest, package_name};
 use super::{
-    available_versions, hold_change, inventory, is_newer_than_all, packages_to_remove, provider,
+    available_versions, inventory, is_newer_than_all, packages_to_remove, provider, purge_changes,
     refresh, refresh_if, refresh_once, track_changes, version_of,
 };
 use crate::{Args, Function, FunctionError, FunctionOutput, FunctionResult, Host, HostMut};
@@ -15,9 +17,11 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("pkg.autoremove", autoremove),
     Function::reads("pkg.available_version", latest_version),
     Function::reads("pkg.file_list", file_list),
-    Function::writes("pkg.hold", |host, args| hold(host, args, true)),
+    Function::writes("pkg.hold", |host, args| set_held(host, args, true)),
+    Function::reads("pkg.info_installed", info_installed),
     Function::writes("pkg.install", install),
     Function::reads("pkg.latest_version", latest_version),
+    Function::reads("pkg.list_downloaded", list_downloaded),
     Function::reads("pkg.list_pkgs", list_pkgs),
     Function::reads("pkg.list_repo_pkgs", list_repo_pkgs),
     Function::reads("pkg.list_upgrades", list_upgrades),
@@ -25,11 +29,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("pkg.purge", |host, args| remove(host, args, true)),
     Function::writes("pkg.refresh_db", |host, args| Ok(refresh(host, args)?.into())),
     Function::writes("pkg.remove", |host, args| remove(host, args, false)),
-    Function::writes("pkg.unhold", |host, args| hold(host, args, false)),
+    Function::writes("pkg.unhold", |host, args| set_held(host, args, false)),
     Function::writes("pkg.upgrade", upgrade),
     Function::reads("pkg.upgrade_available", upgrade_available),
     Function::reads("pkg.version", version),
     Function::reads("pkg.version_cmp", version_cmp),
+    Function::reads("pkg.which", which),
 ];
 
 /// Returns the value alone if `results` has exactly one entry, and otherwise the whole map. Salt's
@@ -187,12 +192,21 @@ fn install(host: &HostMut, args: &Args) -> FunctionResult {
     refresh_if(host, args, false)?;
 
     // As in Salt, the function accepts a virtual package name, and only the state rejects one.
-    let args = &args.clone().with("resolve_capabilities", true);
+    let args = args.clone().with("resolve_capabilities", true);
+
+    // With pacman, new indexes also mean an upgrade of the system, unless `sysupgrade` is false.
+    let is_refreshed = args.flag("refresh", false)?;
+    let args = &args.with_default("sysupgrade", is_refreshed);
     transaction(host, || InstallPlan::plan(host, &requested, args)?.execute(host, args))
 }
 
 fn remove(host: &HostMut, args: &Args, purge: bool) -> FunctionResult {
-    remove_all(host, &packages_to_remove(host, args, purge)?, purge, args)
+    let before = inventory(host)?;
+    let mut output = remove_all(host, &packages_to_remove(host, args, purge)?, purge, args)?;
+    if purge && output.retcode == 0 {
+        output.value = purge_changes(host, &before, output.value)?;
+    }
+    Ok(output)
 }
 
 fn remove_all(host: &HostMut, names: &[String], purge: bool, args: &Args) -> FunctionResult {
@@ -214,26 +228,17 @@ fn upgrade(host: &HostMut, args: &Args) -> FunctionResult {
     transaction(host, || provider(host)?.upgrade(host, args))
 }
 
-/// Implements `pkg.hold`, or `pkg.unhold` if `held` is false. Returns a result like that of a state
-/// for each package.
-fn hold(host: &HostMut, args: &Args, held: bool) -> FunctionResult {
-    let names = package_names(&RequestedPackage::read(host, args)?);
-    let before = inventory(host)?;
-    provider(host)?.hold(host, &names, held)?;
+/// Implements `pkg.info_installed`.
+fn info_installed(host: &Host, args: &Args) -> FunctionResult {
+    Ok(Value::Object(provider(host)?.info(host, &packages(args)?, args)?).into())
+}
 
-    let result_for = |name: &String| {
-        let (changes, description) = match (before.held.contains(name), held) {
-            (false, true) => (hold_change(held), "now being held"),
-            (true, false) => (hold_change(held), "no longer being held"),
-            (true, true) => (json!({}), "already set to be held"),
-            (false, false) => (json!({}), "already set not to be held"),
-        };
-        json!({
-            "name": name,
-            "changes": changes,
-            "result": true,
-            "comment": format!("Package {name} is {description}.")
-        })
-    };
-    Ok(names.iter().map(|name| (name, result_for(name))).collect::<Value>().into())
+/// Implements `pkg.which`, which returns the package that owns a file, or `false` unless the path
+/// is absolute and exists.
+fn which(host: &Host, args: &Args) -> FunctionResult {
+    let path = args.required_text("path")?;
+    if !path.starts_with('/') || host.file_type(&path)?.is_none() {
+        return Ok(json!(false).into());
+    }
+    Ok(json!(provider(host)?.owner(host, &path)?).into())
 }

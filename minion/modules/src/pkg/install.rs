@@ -56,6 +56,11 @@ impl InstallPlan {
         Ok(plan)
     }
 
+    /// Returns a plan for packages that the caller already knows to be missing.
+    pub(super) fn for_missing(missing: Vec<RequestedPackage>) -> Self {
+        Self { missing, ..Self::default() }
+    }
+
     /// Returns whether any package must be installed or reinstalled.
     pub(super) fn is_needed(&self) -> bool {
         !(self.missing.is_empty() && self.to_reinstall.is_empty())
@@ -195,7 +200,10 @@ fn fetch<'a>(
     args: &Args,
 ) -> Result<&'a Fetched, FunctionError> {
     if !files.contains_key(url) {
-        files.insert(url.into(), host.fetch(url, args.saltenv())?);
+        files.insert(
+            url.into(),
+            host.fetch_with(url, args.saltenv(), args.flag("verify_ssl", true)?)?,
+        );
     }
     Ok(&files[url])
 }

@@ -1,7 +1,7 @@
 //! The `pkg.*` and `pkgrepo.*` functions and states, which manage packages and their repositories.
 //!
 //! A state or function parses the requested packages, plans the installation, and runs it through
-//! the provider for the host's `os_family` grain: apt, dnf or pacman.
+//! the provider for the host's `os_family` grain: apt, dnf, zypper or pacman.
 //!
 //! The package database is read once, and read again only after a change to the host. The reported
 //! changes are the difference between two readings, so they are accurate even if the package
@@ -13,19 +13,26 @@
 
 mod apt;
 mod dnf;
+mod downloaded;
 mod functions;
+mod group;
+mod hold;
+mod info;
 mod install;
+mod limits;
 mod pacman;
 mod provider;
 pub(crate) mod repo;
 mod requested;
+mod rpm;
 mod states;
 mod version;
+mod zypper;
 
 pub(crate) use functions::FUNCTIONS;
+pub(crate) use limits::LIMITS;
 pub(crate) use states::STATES;
 
-use crate::limit::{Limit, Query, source_in_object_store};
 use crate::{Args, FunctionError, Host};
 use provider::{AvailableVersions, Inventory, PackageProvider, Versions};
 use requested::{RequestedPackage, VersionRequest};
@@ -36,12 +43,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use version::VersionScheme;
 
-/// The features of Salt's `pkg` and `pkgrepo` modules that are not built in.
-pub(crate) const LIMITS: &[Limit] = &[
-    Limit::check(other_os_family).of_states(&["pkg.*", "pkgrepo.*"]).of_functions(&["pkg.*"]),
-    Limit::check(source_in_object_store).of_states(&["pkg.installed"]),
-];
-
 /// Whether the current state run has refreshed the repository indexes.
 #[derive(Default)]
 struct IndexesRefreshed(Cell<bool>);
@@ -51,15 +52,10 @@ fn provider_of(family: &str) -> Option<&'static dyn PackageProvider> {
     match family {
         "Debian" => Some(&apt::Apt),
         "RedHat" => Some(&dnf::Dnf),
+        "Suse" => Some(&zypper::Zypper),
         "Arch" => Some(&pacman::Pacman),
         _ => None,
     }
-}
-
-/// Returns the minion's kind of package management, if it is not built in.
-fn other_os_family(query: &Query<'_>) -> Option<String> {
-    let family = query.grain("os_family").unwrap_or_default();
-    provider_of(&family).is_none().then(|| format!("package management on os_family '{family}'"))
 }
 
 /// Returns the package manager for the host's `os_family` grain. Fails if the family is not
@@ -68,8 +64,8 @@ fn provider(host: &Host) -> Result<&'static dyn PackageProvider, FunctionError> 
     let family = host.grain("os_family").unwrap_or_default();
     provider_of(family).ok_or_else(|| {
         FunctionError::Failed(format!(
-            "cannot manage packages on os_family {family:?}: only Debian, RedHat and Arch are \
-             supported; run the package manager with cmd.run"
+            "cannot manage packages on os_family {family:?}: only Debian, RedHat, Suse and Arch \
+             are supported; run the package manager with cmd.run"
         ))
     })
 }
@@ -191,12 +187,16 @@ fn version_of<'a>(versions: &'a Versions, name: &str) -> &'a str {
     versions.get(name).map_or("", String::as_str)
 }
 
-/// Returns the change that Salt reports when a package is put on hold, or released if `held` is
-/// false.
-fn hold_change(held: bool) -> Value {
-    if held {
-        json!({"old": "install", "new": "hold"})
-    } else {
-        json!({"old": "hold", "new": "install"})
+/// Converts the `changes` of a purge to Salt's form. With apt, it separates the packages that were
+/// `installed` from those that had been `removed` except for their configuration files. `before` is
+/// the package database before the purge.
+fn purge_changes(host: &Host, before: &Inventory, changes: Value) -> Result<Value, FunctionError> {
+    let Value::Object(changes) = changes else { return Ok(changes) };
+    if changes.is_empty() || provider(host)?.scheme() != VersionScheme::Debian {
+        return Ok(changes.into());
     }
+
+    let (removed, installed): (Map, Map) =
+        changes.into_iter().partition(|(name, _)| before.residual.contains_key(name));
+    Ok(json!({"removed": removed, "installed": installed}))
 }

@@ -3,7 +3,7 @@
 //! Installing a package upgrades the rest of the system only with `sysupgrade=True`.
 
 use super::provider::{
-    AlteredFile, AvailableVersions, InstallItem, Inventory, PackageProvider, Versions,
+    AlteredFile, AvailableVersions, Group, InstallItem, Inventory, PackageProvider, Versions,
     is_download_only,
 };
 use super::version::VersionScheme;
@@ -145,6 +145,13 @@ impl PackageProvider for Pacman {
             .tool("pacman --noconfirm --sync --sysupgrade")
             .args(is_download_only(args)?.then_some("--downloadonly"));
         host.run(&upgrade)?.checked().map(drop)
+    }
+
+    /// Returns the packages of a group, which all count as default packages.
+    fn group(&self, host: &Host, name: &str, _: &Args) -> Result<Option<Group>, FunctionError> {
+        let members = run_query(host, &host.tool("pacman --sync --groups --quiet").arg(name))?;
+        let default: Vec<String> = members.lines().map(Into::into).collect();
+        Ok((!default.is_empty()).then(|| Group { default, ..Group::default() }))
     }
 }
 

@@ -1,9 +1,19 @@
 //! The interface between the `pkg.*` functions and a package manager.
 
 use super::version::VersionScheme;
-use crate::{Args, FunctionError, Host, HostMut};
-use saltern_wire::Value;
+use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput, python};
+use saltern_wire::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
+use std::time::Duration;
+
+/// The default number of seconds to wait for the package manager's lock. It is long enough for the
+/// daily run of unattended-upgrades, and short enough for an operator who is waiting.
+const LOCK_TIMEOUT_S: u32 = 120;
+
+/// The packages that are on hold. The value is the version or condition to which the hold is
+/// limited, such as `1.2-3` or `>=2`, or an empty string.
+pub(super) type Holds = BTreeMap<String, String>;
 
 /// Package versions by package name.
 pub(super) type Versions = BTreeMap<String, String>;
@@ -23,7 +33,7 @@ pub(super) struct Inventory {
     pub(super) residual: Versions,
     /// The additional, often virtual, names that installed packages provide.
     pub(super) provided: BTreeSet<String>,
-    /// The names of the packages that are on hold.
+    /// The names of the packages that are on hold, if the package database records that.
     pub(super) held: BTreeSet<String>,
 }
 
@@ -47,6 +57,14 @@ pub(super) enum InstallItem {
 }
 
 impl InstallItem {
+    /// Returns the name of the package, or `None` for a package file.
+    pub(super) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Named(name) | Self::Version(name, _) => Some(name),
+            Self::File(_) => None,
+        }
+    }
+
     /// Returns this item as a command-line argument. `separator` is the character that the package
     /// manager expects between a name and a version.
     pub(super) fn to_argument(&self, separator: char) -> String {
@@ -54,6 +72,52 @@ impl InstallItem {
             Self::Named(argument) | Self::File(argument) => argument.clone(),
             Self::Version(name, version) => format!("{name}{separator}{version}"),
         }
+    }
+}
+
+/// The names of the packages in a package group.
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) mandatory: Vec<String>,
+    /// The packages that are installed with the group unless they are skipped.
+    pub(super) default: Vec<String>,
+    pub(super) optional: Vec<String>,
+}
+
+/// A package file in the package manager's cache.
+pub(super) struct Download {
+    pub(super) name: String,
+    pub(super) version: String,
+    pub(super) path: String,
+    pub(super) metadata: Metadata,
+}
+
+impl Download {
+    /// Returns the package files of `provider` below `dirs`. `name_in` returns the name of the
+    /// package in a file. Incomplete downloads are left out.
+    pub(super) fn find(
+        host: &Host,
+        provider: &dyn PackageProvider,
+        dirs: &[&str],
+        name_in: fn(&Host, &str) -> Result<String, FunctionError>,
+    ) -> Result<Vec<Self>, FunctionError> {
+        let mut downloads = Vec::new();
+        for dir in dirs {
+            for (path, metadata) in host.walk(dir, usize::MAX)? {
+                let file = host.path(&path).display().to_string();
+                if !metadata.is_file()
+                    || !file.ends_with(provider.suffix())
+                    || path.parent().is_some_and(|parent| parent.ends_with("partial"))
+                {
+                    continue;
+                }
+
+                let Ok(name) = name_in(host, &file) else { continue };
+                let version = provider.version_in(host, &file)?;
+                downloads.push(Self { name, version, path: path.display().to_string(), metadata });
+            }
+        }
+        Ok(downloads)
     }
 }
 
@@ -165,14 +229,88 @@ pub(super) trait PackageProvider {
     /// Upgrades all installed packages.
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError>;
 
-    /// Puts the packages `names` on hold, or releases them. Fails for every package manager except
-    /// apt.
-    fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), FunctionError> {
-        let names = names.join(", ");
-        Err(FunctionError::Failed(format!(
-            "cannot hold or release {names}: holds are supported only with apt; exclude packages \
-             in the package manager's own configuration instead"
-        )))
+    /// Returns whether a hold can be limited to some versions of a package.
+    fn has_versioned_holds(&self) -> bool {
+        false
+    }
+
+    /// Returns the packages that are on hold.
+    fn holds(&self, _: &Host) -> Result<Holds, FunctionError> {
+        Ok(Holds::new())
+    }
+
+    /// Puts the packages `names` on hold, or releases them. With [versioned
+    /// holds](Self::has_versioned_holds), a name to hold may be followed by a condition.
+    fn hold(&self, _: &HostMut, _names: &[String], _held: bool) -> Result<(), FunctionError> {
+        Err(lacks("holds"))
+    }
+
+    /// Returns the package files that were downloaded.
+    fn downloads(&self, _: &Host) -> Result<Vec<Download>, FunctionError> {
+        Err(lacks("a list of downloads"))
+    }
+
+    /// Describes the installed packages among `names` for `pkg.info_installed`, or all packages if
+    /// `names` is empty.
+    fn info(&self, _: &Host, _names: &[String], _: &Args) -> Result<Map, FunctionError> {
+        Err(lacks("descriptions of packages"))
+    }
+
+    /// Returns the packages of the group `name`, or `None` if there is no such group.
+    fn group(&self, _: &Host, _name: &str, _: &Args) -> Result<Option<Group>, FunctionError> {
+        Err(lacks("package groups"))
+    }
+}
+
+/// Returns the error for a `feature` that Salt does not have for the host's package manager either.
+fn lacks(feature: &str) -> FunctionError {
+    FunctionError::Failed(format!(
+        "the provider for this host's package manager does not support {feature}; run the package \
+         manager with cmd.run"
+    ))
+}
+
+/// Adds the variables to `program` that the setting `system-environment` has for the module `pkg`,
+/// or for `module`, which is Salt's name for the provider.
+pub(super) fn configured_environment(
+    host: &Host,
+    module: &str,
+    mut program: Program,
+) -> Result<Program, FunctionError> {
+    let setting = host.tree().option("system-environment")?.unwrap_or_default();
+    for module in ["pkg", module] {
+        for (name, value) in setting["modules"][module]["_"].as_object().into_iter().flatten() {
+            program = program.env(name, python::text(value));
+        }
+    }
+    Ok(program)
+}
+
+/// Runs a package manager, and retries once a second while another process holds its lock. Fails
+/// after `lock_timeout` seconds.
+///
+/// `lock_message` returns the line of the output that reports the lock, if there is one.
+pub(super) fn run_when_unlocked(
+    host: &Host,
+    program: &Program,
+    args: &Args,
+    lock_message: fn(&ProgramOutput) -> Option<&str>,
+) -> Result<ProgramOutput, FunctionError> {
+    let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
+    let mut waited_s = 0;
+    loop {
+        let output = host.query(program)?;
+        let Some(message) = lock_message(&output) else { return Ok(output) };
+
+        if waited_s == timeout_s {
+            return Err(FunctionError::Failed(format!(
+                "timed out after {timeout_s} s waiting for the package manager's lock \
+                 ({message}); try again when that process has exited, or raise lock_timeout"
+            )));
+        }
+
+        host.sleep(Duration::from_secs(1))?;
+        waited_s += 1;
     }
 }
 

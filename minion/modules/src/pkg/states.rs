@@ -1,11 +1,12 @@
 //! The `pkg.*` states.
 
+use super::hold::{self, hold_change};
 use super::install::{InstallPlan, package_names, refresh_if_latest_requested};
-use super::provider::InstallItem;
+use super::provider::{Holds, InstallItem};
 use super::requested::{RequestedPackage, VersionRequest};
 use super::{
-    hold_change, inventory, packages_to_remove, provider, refresh_if, refresh_once, track_changes,
-    version_of,
+    downloaded, group, inventory, packages_to_remove, provider, purge_changes, refresh_if,
+    refresh_once, track_changes, version_of,
 };
 use crate::{
     Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
@@ -21,6 +22,26 @@ const REMOVAL: &[Parameter] = parameters!(
 );
 
 pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
+        "pkg.downloaded",
+        parameters!("name, version=None, pkgs=None, fromrepo=None, ignore_epoch=None, **kwargs"),
+        downloaded::downloaded,
+    ),
+    StateFunction::new(
+        "pkg.group_installed",
+        parameters!("name, skip=None, include=None, **kwargs"),
+        group::installed,
+    ),
+    StateFunction::new(
+        "pkg.held",
+        parameters!("name, version=None, pkgs=None, replace=False"),
+        hold::held,
+    ),
+    StateFunction::new(
+        "pkg.unheld",
+        parameters!("name, version=None, pkgs=None, all=False"),
+        hold::unheld,
+    ),
     StateFunction {
         name: "pkg.installed",
         parameters: parameters!(
@@ -81,6 +102,12 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     // their current status. Virtual packages cannot be held.
     let inventory = inventory(host)?;
     let hold = args.optional_flag("hold")?;
+    let holds = match hold {
+        Some(true) => provider(host)?.holds(host)?,
+        // dnf cannot list holds without its plugin `versionlock`, and then it has none.
+        Some(false) => provider(host)?.holds(host).unwrap_or_default(),
+        None => Holds::new(),
+    };
     let installed_packages = plan
         .present
         .iter()
@@ -89,7 +116,7 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
     let hold_changes = package_names(
         installed_packages
             .chain(&plan.missing)
-            .filter(|package| hold == Some(!inventory.held.contains(&package.name))),
+            .filter(|package| hold == Some(!holds.contains_key(&package.name))),
     );
     if !plan.is_needed() && hold_changes.is_empty() {
         let is_pinned =
@@ -114,8 +141,9 @@ fn installed(host: &Host, args: &Args) -> CheckResult {
         ])
     };
 
+    let change = hold_change(host, should_hold)?;
     let mut predicted: Map =
-        hold_changes.iter().map(|name| (name.clone(), hold_change(should_hold))).collect();
+        hold_changes.iter().map(|name| (name.clone(), change.clone())).collect();
     predicted.extend(predict_changes(host, &plan)?);
 
     let args = args.clone();
@@ -209,7 +237,14 @@ fn removed(host: &Host, args: &Args, purge: bool) -> CheckResult {
     let args = args.clone();
     CheckOutcome::needs_change(StateResult::new(comment, changes), move |host| {
         let success_comment = format!("All targeted packages were {verb}.");
-        transaction(host, success_comment, || provider(host)?.remove(host, &names, purge, &args))
+        let before = inventory(host)?;
+        let mut report = transaction(host, success_comment, || {
+            provider(host)?.remove(host, &names, purge, &args)
+        })?;
+        if purge {
+            report.changes = purge_changes(host, &before, report.changes)?;
+        }
+        Ok(report)
     })
 }
 
@@ -257,7 +292,7 @@ fn uptodate(host: &Host, args: &Args) -> CheckResult {
 /// result is marked as failed and has the reason as its comment.
 ///
 /// Returns `Err` only if an argument is invalid or the package database cannot be read.
-fn transaction(
+pub(super) fn transaction(
     host: &HostMut,
     success_comment: String,
     work: impl FnOnce() -> Result<(), FunctionError>,

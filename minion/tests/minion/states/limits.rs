@@ -83,6 +83,42 @@ fn a_system_without_a_package_provider_is_refused_in_states_templates_and_jobs()
 }
 
 #[test]
+fn what_a_package_provider_lacks_refuses_the_run() {
+    for (grains, state, refusal) in [
+        ("os_family: RedHat, osmajorrelease: 7", "pkg.installed", "package management without dnf"),
+        ("os_family: Debian", "pkg.group_installed", "pkg.group_installed on os_family 'Debian'"),
+        ("os_family: Debian", "{pkg.latest: [{cwd: /a}]}", "the argument 'cwd' of pkg.latest"),
+        ("os_family: Suse", "{pkg.removed: [{root: /a}]}", "the argument 'root' of pkg.removed"),
+        ("os_family: Suse", "{pkg.removed: [{pkgs: ['pattern:a']}]}", "resource 'pattern:a'"),
+        (
+            "os_family: RedHat, osmajorrelease: 9",
+            "{pkg.uptodate: [{bugfix: true}]}",
+            "the argument 'bugfix' of pkg.uptodate",
+        ),
+        (
+            "os_family: Debian",
+            "{pkg.installed: [{pkg_verify: [{verify_options: [nomtime]}]}]}",
+            "the item 'verify_options' of pkg_verify",
+        ),
+        ("os_family: Debian", "{pkgrepo.managed: [{ppa_auth: a}]}", "the argument 'ppa_auth'"),
+        (
+            "os_family: Debian",
+            "{pkgrepo.managed: [{name: 'deb http://a s m'}, {uri: 'http://b'}]}",
+            "an argument 'uri' that differs from the URI in name",
+        ),
+        (
+            "os_family: Debian, proxy_host: a",
+            "{pkgrepo.managed: [{ppa: a/b}]}",
+            "fetching a repository's key with the option 'proxy_host'",
+        ),
+    ] {
+        let sandbox = sandbox(state, "{}");
+        configure(&sandbox, &format!("grains: {{{grains}}}"));
+        sandbox.assert_fails("state.apply a test=True", 1, &["a.sls:2: ", refusal]);
+    }
+}
+
+#[test]
 fn shadow_mode_passes_no_call_of_a_built_in_function_to_salt() {
     let sandbox = sandbox("test.nop", "{}");
     configure(&sandbox, "shadow: true\nsalt_bridge: true");

@@ -65,6 +65,7 @@ fn only_these_functions_run_without_a_journal_entry() {
 #[test]
 fn only_these_functions_are_strictly_read_only_without_being_pure() {
     let expected = "
+        pkg.info_installed pkg.list_downloaded pkg.which
         alternatives.check_exists alternatives.check_installed alternatives.display
         alternatives.show_current alternatives.show_link cmd.has_exec cmd.which cmd.which_bin
         cp.hash_file cp.is_cached cron.list_tab cron.ls cron.raw_cron disk.blkid disk.inodeusage

@@ -3,13 +3,13 @@
 //! A repository that is already configured is edited in the file where it is, regardless of the
 //! `file` argument, unless `clean_file` is set.
 
-use super::RepoChange;
 use super::keys::SigningKey;
 use super::sources::{SourceEntry, SourceFile};
+use super::{RepoChange, differences};
 use crate::host::without_password;
 use crate::validate::{checked_line, checked_word};
 use crate::{Args, ArgumentError, FunctionError, Host};
-use saltern_wire::Value;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,14 +26,10 @@ const STANZA_LISTS: [&str; 3] = ["types", "uris", "suites"];
 /// Fails if an argument is malformed or a sources file cannot be read.
 pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChange, FunctionError> {
     if let Some(ppa) = ppa(args)? {
-        return manage_ppa(host, args, &ppa, enabled);
+        return manage_ppa(host, &ppa, enabled);
     }
 
-    let mut desired = SourceEntry { enabled, ..entry_from_args(args)? };
-    args.reject_keyword("Trusted", "use trusted")?;
-    if args.text("uri")?.is_some_and(|uri| uri != desired.uri) {
-        args.reject_keyword("uri", "specify the URI in name")?;
-    }
+    let desired = SourceEntry { enabled, ..entry_from_args(args)? };
 
     // A suite needs components, unless it ends in `/`, in which case it must have none. Check this
     // early, because one invalid entry makes apt reject all its sources.
@@ -59,12 +55,6 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     let other_files: Vec<SourceFile> =
         read_source_files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
 
-    if STANZA_LISTS.iter().any(|list| args.non_empty(list).is_some()) {
-        let files = manage_stanza(args, &desired, &target_file, &other_files)?;
-        let key = signing_key.filter(|key| !files.is_empty() || key.is_missing(host));
-        return Ok(RepoChange { key, files, program: None });
-    }
-
     // Find the existing entries for the same repository.
     let all_entries = [&target_file]
         .into_iter()
@@ -82,12 +72,14 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         )
     });
 
-    // An entry in apt's multi-line deb822 format keeps the options that the state does not mention.
-    if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !clean_file) {
-        desired.options = stanza.options.clone().into_iter().chain(desired.options).collect();
-    }
-
+    // In apt's multi-line deb822 format, the whole stanza is edited.
+    let is_in_stanza = !clean_file && closest.is_some_and(|(file, _)| file.is_deb822());
     let closest = closest.map(|(_, entry)| entry);
+    if is_in_stanza || STANZA_LISTS.iter().any(|list| args.non_empty(list).is_some()) {
+        let change = manage_stanza(args, &desired, closest, &target_file, &other_files)?;
+        let key = signing_key.filter(|key| !change.files.is_empty() || key.is_missing(host));
+        return Ok(RepoChange { key, ..change });
+    }
 
     // If that entry is already right and nothing must be cleaned up, only the key can be missing.
     let consolidate = args.flag("consolidate", false)?;
@@ -95,7 +87,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
         && target_file.entries().any(|entry| entry.enabled && !entry.satisfies(&desired)))
         || (consolidate
             && overlapping.iter().filter(|(_, entry)| entry.satisfies(&desired)).count() > 1);
-    if !has_extra_entries && closest.is_some_and(|entry| entry.satisfies(&desired)) {
+    if !has_extra_entries && closest.is_some_and(|entry| entry.is_exactly(&desired)) {
         return Ok(RepoChange {
             key: signing_key.filter(|signing_key| signing_key.is_missing(host)),
             ..RepoChange::default()
@@ -123,27 +115,65 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<RepoChan
     }
 
     if text != target_file.text {
-        files.push((target_file.path, text));
+        files.push((target_file.path.clone(), text));
     }
-    Ok(RepoChange { key: signing_key, files, program: None })
+    let differences = entry_differences(closest, &desired);
+    Ok(RepoChange { key: signing_key, files, program: None, differences })
 }
 
-/// Returns the path and new text of each file that must change for a state with [`STANZA_LISTS`].
-/// `named` is the entry that the other arguments describe.
+/// Returns the properties in which the entry or stanza `new` differs from `old`, as Salt reports
+/// them. The result is empty if there is no old entry.
+fn entry_differences(old: Option<&SourceEntry>, new: &SourceEntry) -> Map {
+    old.map(|old| differences(&describe(old), &describe(new))).unwrap_or_default()
+}
+
+/// Returns the properties of an entry or a stanza under Salt's names, without passwords. For a
+/// stanza, `type`, `uri`, `dist` and `line` describe its first entry.
+fn describe(entry: &SourceEntry) -> Map {
+    let uris: Vec<String> = entry.uri.split(' ').map(without_password).collect();
+    let first_of = |list: &str| list.split(' ').next().unwrap_or_default().to_owned();
+    let first = SourceEntry {
+        kind: first_of(&entry.kind),
+        uri: without_password(&first_of(&entry.uri)),
+        dist: first_of(&entry.dist),
+        ..entry.clone()
+    };
+
+    let option = |name: &str| entry.options.get(name).map_or("", String::as_str);
+    let properties = [
+        ("type", json!(first.kind)),
+        ("types", entry.kind.split(' ').collect()),
+        ("uri", json!(first.uri)),
+        ("uris", json!(uris)),
+        ("dist", json!(first.dist)),
+        ("suites", entry.dist.split(' ').collect()),
+        ("comps", json!(entry.comps)),
+        ("disabled", json!(!entry.enabled)),
+        ("line", json!(first.line())),
+        ("architectures", option("arch").split_terminator(',').collect()),
+        ("signedby", json!(option("signed-by"))),
+    ];
+    properties.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// Computes the change for a repository that is, or will be, a stanza of a `.sources` file. `named`
+/// is the entry that the arguments other than [`STANZA_LISTS`] describe, and `closest` is the
+/// existing entry for it.
 ///
-/// The first stanza for the same repository is replaced entirely, so that a suite disappears when
-/// the state no longer lists it. Fails if the repository is in a file with the one-line format, or
-/// would be added to one.
+/// A list in the arguments replaces that of the stanza, so that a suite disappears when the state
+/// no longer lists it. Fails if the repository is in a file with the one-line format, or would be
+/// added to one.
 fn manage_stanza(
     args: &Args,
     named: &SourceEntry,
+    closest: Option<&SourceEntry>,
     target_file: &SourceFile,
     other_files: &[SourceFile],
-) -> Result<Vec<(PathBuf, String)>, ArgumentError> {
-    let stanza = stanza_from_args(args, named)?;
-    let listed = stanza.expanded();
+) -> Result<RepoChange, ArgumentError> {
+    let listed = stanza_from_args(args, named, None)?.expanded();
     let is_listed = |entry: &SourceEntry| listed.iter().any(|other| entry.overlaps(other));
-    let is_same_repository = |entry: &SourceEntry| entry.overlaps(named) || is_listed(entry);
+    let is_same_repository =
+        |entry: &SourceEntry| closest.map_or_else(|| is_listed(entry), |closest| entry == closest);
 
     let clean_file = args.flag("clean_file", false)?;
     let all_files = || [target_file].into_iter().chain(other_files);
@@ -158,6 +188,17 @@ fn manage_stanza(
         )));
     }
 
+    // The stanza keeps the options and the comment that the state does not mention.
+    let old = file.find_stanza(is_same_repository);
+    let kept = old.as_ref().filter(|_| !clean_file);
+    let mut stanza = stanza_from_args(args, named, kept)?;
+    if let Some(kept) = kept {
+        stanza.options = kept.options.clone().into_iter().chain(stanza.options).collect();
+        if stanza.comment.is_empty() {
+            stanza.comment.clone_from(&kept.comment);
+        }
+    }
+
     let text = if clean_file {
         file.with_only_stanza(&stanza)
     } else {
@@ -169,15 +210,23 @@ fn manage_stanza(
         let others = all_files().filter(|other| other.path != file.path);
         files.extend(edit_files(others, |entry| (!is_listed(&entry)).then_some(entry)));
     }
-    Ok(files)
+    let differences = entry_differences(old.as_ref(), &stanza);
+    Ok(RepoChange { files, differences, ..RepoChange::default() })
 }
 
 /// Returns `named` with the lists from [`STANZA_LISTS`] in place of its type, URI and suite. The
-/// items of a list are separated by spaces.
+/// items of a list are separated by spaces. Without such an argument, the list of the `old` stanza
+/// is kept if it has the item of `named`.
 ///
 /// Fails if an item would make apt reject the stanza.
-fn stanza_from_args(args: &Args, named: &SourceEntry) -> Result<SourceEntry, ArgumentError> {
-    let list = |name: &str, default: &str, is_valid: &dyn Fn(&str) -> bool| {
+fn stanza_from_args(
+    args: &Args,
+    named: &SourceEntry,
+    old: Option<&SourceEntry>,
+) -> Result<SourceEntry, ArgumentError> {
+    let old = old.unwrap_or(named);
+    let list = |name: &str, item: &str, old_list: &str, is_valid: &dyn Fn(&str) -> bool| {
+        let default = if old_list.split(' ').any(|old| old == item) { old_list } else { item };
         let text = args.items(name)?.join(" ");
         let words = Vec::from_iter(text.split_whitespace());
         if let Some(word) = words.iter().find(|word| !is_valid(word)) {
@@ -190,22 +239,18 @@ fn stanza_from_args(args: &Args, named: &SourceEntry) -> Result<SourceEntry, Arg
     };
 
     Ok(SourceEntry {
-        kind: list("types", &named.kind, &|kind| matches!(kind, "deb" | "deb-src"))?,
-        uri: list("uris", &named.uri, &|uri| uri.contains(':'))?,
-        dist: list("suites", &named.dist, &|suite| suite.ends_with('/') == named.comps.is_empty())?,
+        kind: list("types", &named.kind, &old.kind, &|kind| matches!(kind, "deb" | "deb-src"))?,
+        uri: list("uris", &named.uri, &old.uri, &|uri| uri.contains(':'))?,
+        dist: list("suites", &named.dist, &old.dist, &|suite| {
+            suite.ends_with('/') == named.comps.is_empty()
+        })?,
         ..named.clone()
     })
 }
 
 /// Returns the `add-apt-repository` command that adds or removes `ppa`, unless the PPA is already
 /// enabled or disabled as requested.
-fn manage_ppa(
-    host: &Host,
-    args: &Args,
-    ppa: &str,
-    enabled: bool,
-) -> Result<RepoChange, FunctionError> {
-    args.reject_keyword("ppa_auth", "for a private PPA, specify its full deb line as name")?;
+fn manage_ppa(host: &Host, ppa: &str, enabled: bool) -> Result<RepoChange, FunctionError> {
     let is_active = read_source_files(host)?
         .iter()
         .flat_map(SourceFile::entries)
@@ -225,20 +270,20 @@ fn manage_ppa(
 ///
 /// Fails if an argument is malformed or a sources file cannot be read.
 pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionError> {
-    args.reject_keyword("keyid_ppa", "specify the key with keyid")?;
     let files = match ppa(args)? {
         Some(ppa) => edit_files(&read_source_files(host)?, |entry| {
             (!is_ppa_entry(&ppa, &entry)).then_some(entry)
         }),
         None => {
             let unwanted = entry_from_args(args)?;
-            edit_files(&read_source_files(host)?, |mut entry| {
-                if !entry.overlaps(&unwanted) || entry.architectures() != unwanted.architectures() {
-                    return Some(entry);
+            let mut files = Vec::new();
+            for file in read_source_files(host)? {
+                let text = file.without(&unwanted);
+                if text != file.text {
+                    files.push((file.path, text));
                 }
-                entry.comps.retain(|comp| !unwanted.comps.contains(comp));
-                (!entry.comps.is_empty()).then_some(entry)
-            })
+            }
+            files
         }
     };
 
@@ -247,7 +292,8 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionErr
         .filter(|_| !files.is_empty())
         .map(|id| checked_word("keyid", &id, ""))
         .transpose()?;
-    Ok(RepoChange { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
+    let program = keyid.map(|id| host.tool("apt-key del").arg(id));
+    Ok(RepoChange { files, program, ..RepoChange::default() })
 }
 
 /// Returns all apt repositories grouped by URI, for `pkg.list_repos`. Passwords are removed from
@@ -257,22 +303,11 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<RepoChange, FunctionErr
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let mut by_uri = BTreeMap::<String, Vec<Value>>::new();
     for file in read_source_files(host)? {
-        for entry in
-            file.entries().map(|entry| SourceEntry { uri: without_password(&entry.uri), ..entry })
-        {
-            let option = |name: &str| entry.options.get(name).map_or("", String::as_str);
-            by_uri.entry(entry.uri.clone()).or_default().push(json!({
-                "file": file.path.to_string_lossy(),
-                "type": entry.kind,
-                "uri": entry.uri,
-                "dist": entry.dist,
-                "comps": entry.comps,
-                "disabled": !entry.enabled,
-                "enabled": entry.enabled,
-                "line": entry.line(),
-                "architectures": Vec::from_iter(option("arch").split_terminator(',')),
-                "signedby": option("signed-by"),
-            }));
+        for entry in file.entries() {
+            let mut properties = describe(&entry);
+            properties.insert("file".into(), file.path.to_string_lossy().into());
+            properties.insert("enabled".into(), entry.enabled.into());
+            by_uri.entry(without_password(&entry.uri)).or_default().push(properties.into());
         }
     }
 

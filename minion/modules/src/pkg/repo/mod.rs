@@ -1,4 +1,4 @@
-//! The `pkgrepo.*` states, which manage the repositories of apt and dnf.
+//! The `pkgrepo.*` states, which manage the repositories of apt, dnf and zypper.
 //!
 //! A check computes the new text of the affected files. Applying the change first imports the
 //! signing key, then writes the files, and then refreshes the indexes.
@@ -6,13 +6,16 @@
 mod apt;
 mod dnf;
 mod keys;
+mod sections;
 mod sources;
+mod zypper;
 
 use super::{IndexesRefreshed, refresh};
 use crate::{
     Args, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host, HostMut,
     Program, StateFunction, StateResult, parameters,
 };
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -48,6 +51,8 @@ struct RepoChange {
     files: Vec<(PathBuf, String)>,
     /// A command to run last, such as `add-apt-repository`.
     program: Option<Program>,
+    /// The old and new value of each property that changes. It is empty for a new repository.
+    differences: Map,
 }
 
 impl RepoChange {
@@ -78,16 +83,37 @@ impl RepoChange {
     }
 }
 
-/// Returns true if the host uses apt, and false if it uses dnf. Fails for any other OS family.
-fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
-    match host.grain("os_family").unwrap_or_default() {
-        "Debian" => Ok(true),
-        "RedHat" => Ok(false),
-        other => Err(FunctionError::Failed(format!(
-            "cannot manage package repositories on os_family {other:?}: only Debian and RedHat \
-             are supported; use file.managed"
-        ))),
+/// The format in which a package manager stores its repositories.
+#[derive(Clone, Copy)]
+enum RepoFormat {
+    Apt,
+    Dnf,
+    Zypper,
+}
+
+impl RepoFormat {
+    /// Returns the format for the host's `os_family` grain. Fails if the family is not
+    /// supported.
+    fn of(host: &Host) -> Result<Self, FunctionError> {
+        match host.grain("os_family").unwrap_or_default() {
+            "Debian" => Ok(Self::Apt),
+            "RedHat" => Ok(Self::Dnf),
+            "Suse" => Ok(Self::Zypper),
+            other => Err(FunctionError::Failed(format!(
+                "cannot manage package repositories on os_family {other:?}: only Debian, RedHat \
+                 and Suse are supported; use file.managed"
+            ))),
+        }
     }
+}
+
+/// Returns `{"old": …, "new": …}` for each property of a repository that differs between `old` and
+/// `new`. A missing value is `null`.
+fn differences(old: &Map, new: &Map) -> Map {
+    let changed = new.keys().chain(old.keys()).filter(|name| old.get(*name) != new.get(*name));
+    changed
+        .map(|name| (name.clone(), json!({"old": old.get(name), "new": new.get(name)})))
+        .collect()
 }
 
 /// Checks the `pkgrepo.managed` state. With apt, the change also refreshes the indexes by default.
@@ -97,19 +123,31 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
 
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
-    let repo_change = if uses_apt(host)? {
-        apt::manage(host, args, enabled)
-    } else {
-        dnf::manage(host, args, enabled)
-    }?;
+    let format = RepoFormat::of(host)?;
+    let repo_change = match format {
+        RepoFormat::Apt => apt::manage(host, args, enabled)?,
+        RepoFormat::Dnf => dnf::manage(host, args, enabled)?,
+        RepoFormat::Zypper => zypper::manage(host, args, enabled)?,
+    };
     if repo_change.is_empty() {
         return CheckOutcome::in_sync(format!("Package repo '{name}' already configured"));
     }
 
-    // `refresh_db` takes precedence over its synonym `refresh`.
-    let refreshes = uses_apt(host)? && args.flag("refresh_db", args.flag("refresh", true)?)?;
-    let changes = json!({"repo": name});
-    let args = args.clone();
+    let refreshes = match format {
+        // `refresh_db` takes precedence over its synonym `refresh`.
+        RepoFormat::Apt => args.flag("refresh_db", args.flag("refresh", true)?)?,
+        RepoFormat::Dnf => false,
+        // zypper imports the repository's key when it refreshes the repository.
+        RepoFormat::Zypper => args.flag("gpgautoimport", false)?,
+    };
+    let changes = if repo_change.differences.is_empty() {
+        json!({"repo": name})
+    } else {
+        Value::Object(repo_change.differences.clone())
+    };
+
+    // `repos` limits zypper's refresh to this repository.
+    let args = args.clone().with("repos", name.as_str());
     CheckOutcome::needs_change(
         StateResult::new(format!("Package repo '{name}' would be configured."), changes.clone()),
         move |host| {
@@ -129,8 +167,11 @@ fn managed(host: &Host, args: &Args) -> CheckResult {
 /// Checks the `pkgrepo.absent` state.
 fn absent(host: &Host, args: &Args) -> CheckResult {
     let name = args.required_text("name")?;
-    let repo_change =
-        if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;
+    let repo_change = match RepoFormat::of(host)? {
+        RepoFormat::Apt => apt::remove(host, args)?,
+        RepoFormat::Dnf => dnf::remove(host, args)?,
+        RepoFormat::Zypper => zypper::remove(host, args)?,
+    };
     if repo_change.is_empty() {
         return CheckOutcome::in_sync(format!("Package repo {name} is absent"));
     }
@@ -146,5 +187,10 @@ fn absent(host: &Host, args: &Args) -> CheckResult {
 }
 
 fn list_repos(host: &Host, _: &Args) -> FunctionResult {
-    Ok(if uses_apt(host)? { apt::list(host) } else { dnf::list(host) }?.into())
+    let repositories = match RepoFormat::of(host)? {
+        RepoFormat::Apt => apt::list(host)?,
+        RepoFormat::Dnf => dnf::list(host)?,
+        RepoFormat::Zypper => zypper::list(host)?,
+    };
+    Ok(repositories.into())
 }

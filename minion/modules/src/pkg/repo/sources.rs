@@ -81,6 +81,33 @@ impl SourceEntry {
             && (desired.comment.is_empty() || self.comment == desired.comment)
     }
 
+    /// Returns whether this entry [satisfies](Self::satisfies) `desired`, and also agrees with it
+    /// on a slash at the end of the URI.
+    pub(super) fn is_exactly(&self, desired: &Self) -> bool {
+        self.satisfies(desired) && self.uri == desired.uri
+    }
+
+    /// Returns the stanza that has `entries`, which is the opposite of [`Self::expanded`]. Returns
+    /// `None` if there are no entries.
+    fn collapsed(entries: &[Self]) -> Option<Self> {
+        let list = |field: fn(&Self) -> &str| {
+            let mut items: Vec<&str> = Vec::new();
+            for item in entries.iter().map(field) {
+                if !items.contains(&item) {
+                    items.push(item);
+                }
+            }
+            items.join(" ")
+        };
+
+        Some(Self {
+            kind: list(|entry| entry.kind.as_str()),
+            uri: list(|entry| entry.uri.as_str()),
+            dist: list(|entry| entry.dist.as_str()),
+            ..entries.first()?.clone()
+        })
+    }
+
     /// Formats the entry in the one-line format, without a line ending.
     pub(super) fn line(&self) -> String {
         let options: Vec<String> =
@@ -101,7 +128,7 @@ impl SourceEntry {
     /// Returns whether `entries` are exactly those that this stanza requests, in any order.
     fn is_satisfied_by(&self, entries: &[Self]) -> bool {
         let desired = self.expanded();
-        desired.iter().all(|desired| entries.iter().any(|entry| entry.satisfies(desired)))
+        desired.iter().all(|desired| entries.iter().any(|entry| entry.is_exactly(desired)))
             && entries.iter().all(|entry| desired.iter().any(|desired| entry.satisfies(desired)))
     }
 
@@ -219,9 +246,50 @@ impl SourceFile {
         text
     }
 
+    /// Returns the file's text without the repository `unwanted`.
+    ///
+    /// As in Salt, a stanza with exactly the components of `unwanted` loses that suite, for all its
+    /// types and URIs. Any other stanza loses the components.
+    pub(super) fn without(&self, unwanted: &SourceEntry) -> String {
+        let is_match = |entry: &SourceEntry| {
+            entry.overlaps(unwanted) && entry.architectures() == unwanted.architectures()
+        };
+
+        let mut text = String::new();
+        for (block, mut entries) in self.blocks() {
+            let Some(matching) = entries.iter().find(|entry| is_match(entry)) else {
+                self.end_block(&mut text);
+                text.push_str(block);
+                continue;
+            };
+
+            if BTreeSet::from_iter(&matching.comps) == BTreeSet::from_iter(&unwanted.comps) {
+                entries.retain(|entry| entry.dist != unwanted.dist);
+            } else {
+                for entry in &mut entries {
+                    entry.comps.retain(|comp| !unwanted.comps.contains(comp));
+                }
+                entries.retain(|entry| !entry.comps.is_empty());
+            }
+
+            if let Some(rest) = SourceEntry::collapsed(&entries) {
+                self.append(&mut text, &rest);
+            }
+        }
+        text
+    }
+
+    /// Returns the first stanza that has an entry for which `is_match` holds.
+    pub(super) fn find_stanza(
+        &self,
+        is_match: impl Fn(&SourceEntry) -> bool,
+    ) -> Option<SourceEntry> {
+        let (_, entries) = self.blocks().find(|(_, entries)| entries.iter().any(&is_match))?;
+        SourceEntry::collapsed(&entries)
+    }
+
     /// Returns the file's text with `stanza` in place of the first stanza that has an entry for
-    /// which `is_replaced` holds, or else at the end. The options that `stanza` does not mention
-    /// are kept.
+    /// which `is_replaced` holds, or else at the end.
     pub(super) fn with_stanza(
         &self,
         stanza: &SourceEntry,
@@ -230,18 +298,16 @@ impl SourceFile {
         let mut text = String::new();
         let mut is_written = false;
         for (block, entries) in self.blocks() {
-            let Some(old) = entries.iter().find(|entry| !is_written && is_replaced(entry)) else {
+            if is_written || !entries.iter().any(&is_replaced) {
                 self.end_block(&mut text);
                 text.push_str(block);
                 continue;
-            };
+            }
 
-            let options = old.options.clone().into_iter().chain(stanza.options.clone()).collect();
-            let merged = SourceEntry { options, ..stanza.clone() };
-            if merged.is_satisfied_by(&entries) {
+            if stanza.is_satisfied_by(&entries) {
                 return self.text.clone();
             }
-            self.append(&mut text, &merged);
+            self.append(&mut text, stanza);
             is_written = true;
         }
 

@@ -1,4 +1,4 @@
-//! Tests of how `pkgrepo.*` edits the repository files of apt and dnf.
+//! Tests of how `pkgrepo.*` edits the repository files of apt, dnf and zypper.
 
 use super::{REPOSITORY, host};
 use crate::files::sandbox::{Sandbox, with};
@@ -23,7 +23,7 @@ fn repo(line: &str, overrides: Value) -> Value {
 #[test]
 fn an_existing_line_is_edited_in_place() {
     let host = debian(
-        r"printf '# ours\ndeb  http://a/  s main\ndeb   http://u:secret@b s main' > sources.list",
+        r"printf '# ours\ndeb  http://a  s main\ndeb   http://u:secret@b s main' > sources.list",
     );
     let text = || host.sh("cat etc/apt/sources.list");
 
@@ -89,14 +89,62 @@ fn a_stanza_keeps_its_other_suites() {
         r"printf 'Types: deb\nURIs: http://a\nSuites: s t\nComponents: main\nSigned-By: /k\n' > sources.list.d/a.sources",
     );
     host.assert_in_sync("pkgrepo.managed", repo("deb [signed-by=/k] http://a t main", json!({})));
-    host.assert_converges(
-        "pkgrepo.managed",
-        repo("deb http://a t main", json!({"enabled": false})),
+    let text = || host.sh("cat etc/apt/sources.list.d/a.sources");
+
+    let changes =
+        host.assert_converges("pkgrepo.managed", repo("deb http://a t main x", json!({})));
+    assert_eq!(changes["comps"], json!({"old": ["main"], "new": ["main", "x"]}));
+    assert_eq!(
+        text(),
+        "Types: deb\nURIs: http://a\nSuites: s t\nComponents: main x\nSigned-By: /k"
     );
-    let stanza = |suite| format!("Types: deb\nURIs: http://a\nSuites: {suite}\nComponents: main");
-    let expected =
-        format!("{}\nSigned-By: /k\n\n{}\nSigned-By: /k\nEnabled: no", stanza("s"), stanza("t"));
-    assert_eq!(host.sh("cat etc/apt/sources.list.d/a.sources").trim(), expected);
+
+    // Some of the components are removed from the stanza. With all of them, the suite is.
+    host.assert_converges("pkgrepo.absent", json!({"name": "deb http://a t x"}));
+    host.assert_converges("pkgrepo.absent", json!({"name": "deb http://a t main"}));
+    assert_eq!(text(), "Types: deb\nURIs: http://a\nSuites: s\nComponents: main\nSigned-By: /k");
+}
+
+#[test]
+fn changes_name_what_differs_from_the_existing_line() {
+    let host = debian("echo 'deb http://a s main' > sources.list");
+    let line = "deb [arch=amd64] http://a s main";
+    assert_eq!(
+        host.assert_converges("pkgrepo.managed", repo(line, json!({}))),
+        json!({
+            "line": {"old": "deb http://a s main", "new": line},
+            "architectures": {"old": [], "new": ["amd64"]},
+        })
+    );
+
+    let with_slash = repo("deb [arch=amd64] http://a/ s main", json!({}));
+    let changes = host.assert_converges("pkgrepo.managed", with_slash);
+    assert_eq!(changes["uri"], json!({"old": "http://a", "new": "http://a/"}));
+}
+
+#[test]
+fn a_zypper_repository_gets_the_settings_that_zypper_would_write() {
+    let host = host("Suse", "mkdir -p etc/zypp/repos.d");
+    let own = json!({"name": "own", "baseurl": "http://a"});
+    assert_eq!(host.assert_converges("pkgrepo.managed", own.clone()), json!({"repo": "own"}));
+
+    let settings = json!({"refresh": true, "priority": 5, "gpgcheck": false, "cache": true});
+    let changes = host.assert_converges("pkgrepo.managed", with(&own, settings));
+    assert_eq!(changes["gpgcheck"], json!({"old": null, "new": false}));
+    assert_eq!(
+        host.sh("cat etc/zypp/repos.d/own.repo"),
+        "[own]\nname=own\nenabled=1\nautorefresh=1\nbaseurl=http://a\npriority=5\ngpgcheck=0\n\
+         keeppackages=1"
+    );
+    assert_eq!(host.call("pkg.list_repos")["own"]["enabled"], true);
+
+    for (arguments, expected_error) in [
+        (json!({"name": "b"}), "cannot create a zypper repository without a URL; specify baseurl"),
+        (with(&own, json!({"name": "b"})), "own already has this URL; use that name, or remove it"),
+    ] {
+        host.assert_fails_unchanged("pkgrepo.managed", arguments, expected_error);
+    }
+    host.assert_converges("pkgrepo.absent", json!({"name": "own"}));
 }
 
 #[test]
@@ -117,17 +165,10 @@ fn a_repository_is_written_only_with_its_key() {
             "apt-key is missing or disabled",
         ),
         ("deb http://a s", json!({}), "must either have components"),
-        ("ppa:a/b", json!({"ppa_auth": "a:b"}), "for a private PPA, specify its full deb line"),
         ("example", json!({}), "use the form `deb URI SUITE COMPONENT`"),
     ] {
         host.assert_fails_unchanged("pkgrepo.managed", repo(line, overrides), expected_error);
     }
-
-    host.assert_fails_unchanged(
-        "pkgrepo.absent",
-        json!({"name": "ppa:a/b", "keyid_ppa": true}),
-        "specify the key with keyid",
-    );
 
     // The second round checks that a deleted key file is restored.
     for _ in 0..2 {
@@ -200,7 +241,10 @@ fn a_stanza_gets_exactly_the_listed_types_uris_and_suites() {
 
     let lists = json!({"uris": ["http://a", "http://b"]});
     host.assert_converges("pkgrepo.managed", with(&stanza, lists));
-    assert_eq!(text(), "Types: deb\nURIs: http://a http://b\nSuites: s\nComponents: main");
+    assert_eq!(
+        text(),
+        "Types: deb deb-src\nURIs: http://a http://b\nSuites: s s-security\nComponents: main"
+    );
 
     let lists = json!({"suites": ["t"], "clean_file": true});
     host.assert_converges("pkgrepo.managed", with(&stanza, lists));
@@ -212,8 +256,6 @@ fn a_stanza_gets_exactly_the_listed_types_uris_and_suites() {
             json!({"types": ["rpm"]}),
             "invalid item \"rpm\" in types; apt would reject the repository",
         ),
-        (json!({"uri": "http://b"}), "specify the URI in name"),
-        (json!({"Trusted": true}), "use trusted"),
     ] {
         host.assert_fails_unchanged("pkgrepo.managed", with(&stanza, arguments), expected_error);
     }

@@ -10,8 +10,7 @@ use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
 /// The programs that are replaced by the script `tool`, which records or replays their calls.
-const TOOLS: &str =
-    "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
+const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm zypper pacman systemctl rc-service rc-update crontab curl";
 
 /// Runs the scenario for `provider` (such as "apt" or "systemd"), and returns the transcript of the
 /// commands that it ran.
@@ -22,6 +21,7 @@ pub fn run_scenario(provider: &str, recording: Option<&str>) -> String {
     let (os_family, script, scenario): (_, _, fn(&Sandbox)) = match provider {
         "apt" => ("Debian", "", packages),
         "dnf" => ("RedHat", "", packages),
+        "zypper" => ("Suse", "", packages),
         "pacman" => ("Arch", "", packages),
         "systemd" => ("Debian", "mkdir -p run/systemd/system", services),
         "openrc" => ("Gentoo", "mkdir -p run/openrc; touch run/openrc/softlevel", services),
@@ -241,7 +241,7 @@ fn replay(provider: &str) {
 
 #[test]
 fn each_package_manager_installs_and_removes_packages() {
-    ["apt", "dnf", "pacman"].into_iter().for_each(replay);
+    ["apt", "dnf", "zypper", "pacman"].into_iter().for_each(replay);
 }
 
 #[test]
@@ -325,6 +325,12 @@ fn states_fail_clearly_on_a_host_without_a_provider() {
         "neither systemd nor OpenRC is running on this host",
     );
 
+    host("Debian", "").assert_fails_unchanged(
+        "pkg.group_installed",
+        json!({"name": "a"}),
+        "the provider for this host's package manager does not support package groups; run the",
+    );
+
     // A sandbox must not fall back to the package manager of the machine that runs this test.
     host("Debian", "").assert_fails_unchanged(
         "pkg.installed",
@@ -338,6 +344,7 @@ fn versions_are_ordered_as_each_package_manager_documents_it() {
     for (os_family, ascending) in [
         ("Debian", "1~~ 1~ 1 1-1~a 1-1 1a 1+ 1.2 1.10 99999999999999999999999 1:0"),
         ("RedHat", "1~a 1 1^a 1a 1.2-1 1.2-2 1.10 1:0"),
+        ("Suse", "1~a 1 1^a 1a 1.2-1 1.2-2 1.10 1:0"),
         ("Arch", "1.0a 1.0rc 1.0 1.0.a 1.0.1 1:0"),
     ] {
         let host = host(os_family, "");

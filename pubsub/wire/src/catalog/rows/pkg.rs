@@ -35,8 +35,8 @@ pub(super) const ROWS: &[Entry] = &[
              any=None, sources: any=None, reinstall=False, downloadonly=False, ignore_epoch: \
              any=None, normalize=True, version=None, install_recommends=True, only_upgrade=False, \
              force_conf_new=False, update_holds=False, cache_valid_time=0, enablerepo=None, \
-             disablerepo=None, disableexcludes=None, sysupgrade=False, saltenv='base', \
-             lock_timeout=120"
+             disablerepo=None, disableexcludes=None, sysupgrade: any=None, saltenv='base', \
+             no_recommends=False, ignore_repo_failure=False, lock_timeout=120"
         ),
         runner: Runner::Module,
         flags: &[Flag::RunsCodeIn("sources")],
@@ -102,7 +102,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "refresh=True, dist_upgrade=False, fromrepo=None, cache_valid_time=0, \
              download_only=False, force_conf_new=False, allow_downgrades=False, security=False, \
-             exclude=None, lock_timeout=120"
+             exclude=None, novendorchange=False, no_recommends=False, lock_timeout=120"
         ),
         runner: Runner::Module,
         flags: &[],
@@ -128,6 +128,24 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pkg.list_repos",
         parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "pkg.info_installed",
+        parameters: parameters!("*names, failhard=True, attr=None, all_versions=False"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "pkg.list_downloaded",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "pkg.which",
+        parameters: parameters!("path"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },

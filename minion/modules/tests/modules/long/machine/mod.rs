@@ -16,7 +16,8 @@ use std::process::Command;
 
 /// The Debian packages that any of these tests needs on its throwaway machine. They are downloaded
 /// together, because a download has to wait until no test machine is running.
-const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools \
+const PACKAGES: &str = "dnf dnf-plugins-core rpm createrepo-c zypper \
+                        pacman-package-manager makepkg libarchive-tools \
                         openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
                         apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
                         docker-registry busybox-static curl";
@@ -115,6 +116,26 @@ fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     machine.assert_converges("pkg.purged", json!({"name": "alpha"}));
 }
 
+/// Checks the states for holds. `alpha` and `beta` must be installed.
+fn packages_are_held_and_released(machine: &Sandbox) {
+    let changes = machine.assert_converges("pkg.held", json!({"name": "alpha"}));
+    assert_eq!(changes["alpha"]["changes"]["new"], "hold");
+    machine.assert_in_sync("pkg.installed", json!({"name": "alpha", "hold": true}));
+
+    let changes = machine.assert_converges("pkg.held", json!({"name": "beta", "replace": true}));
+    assert_eq!(changes["alpha"]["changes"]["old"], "hold");
+    machine.assert_in_sync("pkg.unheld", json!({"name": "alpha"}));
+    machine.assert_converges("pkg.unheld", json!({"name": "any", "all": true}));
+}
+
+/// Checks that `pkg.downloaded` fetches `beta` and its dependency, and installs neither.
+fn packages_are_downloaded(machine: &Sandbox) {
+    let changes = machine.assert_converges("pkg.downloaded", json!({"name": "beta"}));
+    assert!(changes["alpha"]["new"]["2.0-1"]["path"].is_string(), "{changes}");
+    assert!(machine.call("pkg.list_downloaded")["beta"]["1.0-1"]["size"].is_number());
+    assert_eq!(machine.call("pkg.version beta"), "");
+}
+
 /// Checks that `pkg.version_cmp` agrees with `oracle` on 200 pairs of random versions. `oracle` is
 /// a shell command that prints -1, 0 or 1 for the versions `$a` and `$b`.
 fn assert_version_order_matches(machine: &Sandbox, oracle: &str) {
@@ -193,6 +214,30 @@ fn apt_installs_holds_and_purges() {
 }
 
 #[test]
+fn apt_downloads_describes_and_holds_packages() {
+    on_machine("apt", "Debian", |machine| {
+        // apt keeps no copy of a package from a `file:` repository.
+        machine.sh("sed -i s/file:/copy:/ /etc/apt/sources.list; apt-get -qq update");
+        packages_are_downloaded(machine);
+
+        machine.call("pkg.install beta");
+        packages_are_held_and_released(machine);
+        assert_calls_return(machine, json!({"pkg.which /opt/beta": "beta", "pkg.which a": false}));
+
+        let info = machine.call("pkg.info_installed alpha dpkg");
+        assert_eq!([&info["alpha"]["version"], &info["alpha"]["packager"]], ["2.0-1", "tests"]);
+        assert!(info["dpkg"]["install_date"].as_str().is_some_and(|date| date.ends_with('Z')));
+        machine.assert_call_fails("pkg.info_installed nonesuch", "no packages found");
+
+        machine.call("pkg.remove beta");
+        assert_eq!(
+            machine.assert_converges("pkg.purged", json!({"name": "beta"})),
+            json!({"installed": {}, "removed": {"beta": {"old": "1.0-1", "new": ""}}})
+        );
+    });
+}
+
+#[test]
 fn the_next_run_recovers_after_dpkg_was_locked_killed_or_out_of_space() {
     on_machine("apt", "Debian", |machine| {
         let beta = json!({"name": "beta"});
@@ -266,7 +311,21 @@ fn dnf_installs_from_a_managed_repository() {
             json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": 0}),
         );
         machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
-        machine.assert_call_fails("pkg.hold beta", "holds are supported only with apt");
+        packages_are_held_and_released(machine);
+
+        // A group installs its default packages, unless they are skipped.
+        machine.call("pkg.remove alpha");
+        let group = json!({"name": "Greek Letters"});
+        machine.assert_converges("pkg.group_installed", with(&group, json!({"skip": ["beta"]})));
+        assert_eq!(machine.call("pkg.version beta"), "");
+        machine.assert_converges("pkg.group_installed", group.clone());
+        machine.assert_fails(
+            "pkg.group_installed",
+            with(&group, json!({"skip": ["alpha"]})),
+            "package alpha is mandatory in the group Greek Letters; remove it from skip",
+        );
+        machine.assert_fails("pkg.group_installed", json!({"name": "a"}), "Group 'a' not found");
+
         assert_version_order_matches(
             machine,
             r#"rpm --eval "%{lua:print(rpm.vercmp('$a', '$b'))}""#,
@@ -275,9 +334,40 @@ fn dnf_installs_from_a_managed_repository() {
 }
 
 #[test]
+fn zypper_installs_from_a_managed_repository() {
+    test_provider("zypper", "Suse", |machine| {
+        package_files_are_installed_and_verified(machine, "rpm");
+        machine.assert_converges("pkgrepo.absent", json!({"name": "example"}));
+        let own = json!({"name": "own", "baseurl": "file:///srv/repo", "gpgcheck": false});
+        machine.assert_converges("pkgrepo.managed", with(&own, json!({"gpgautoimport": true})));
+        assert_eq!(machine.call("pkg.refresh_db"), json!({"own": true}));
+        packages_are_downloaded(machine);
+
+        machine.assert_converges("pkg.installed", json!({"name": "beta", "fromrepo": "own"}));
+        packages_are_held_and_released(machine);
+
+        // A hold may name versions, and then only the same versions release it.
+        machine.assert_converges("pkg.held", json!({"name": "alpha", "version": ">=2"}));
+        machine.assert_fails("pkg.removed", json!({"name": "alpha"}), "remove lock");
+        machine.assert_converges("pkg.held", json!({"name": "alpha", "version": "2.0-1"}));
+        machine.assert_in_sync("pkg.unheld", json!({"name": "alpha"}));
+        machine.assert_converges("pkg.unheld", json!({"name": "alpha", "version": "2.0-1"}));
+
+        assert_eq!(
+            machine.call("pkg.info_installed alpha nonesuch attr=version,license"),
+            json!({"alpha": {"version": "2.0", "license": "MIT"}})
+        );
+        machine
+            .assert_call_fails("pkg.info_installed attr=a", "attr names no attribute of a package");
+    });
+}
+
+#[test]
 fn pacman_installs() {
     test_provider("pacman", "Arch", |machine| {
-        package_files_are_installed_and_verified(machine, "pkg.tar.gz")
+        package_files_are_installed_and_verified(machine, "pkg.tar.gz");
+        let changes = machine.assert_converges("pkg.group_installed", json!({"name": "letters"}));
+        assert_eq!(changes["beta"]["new"], "1.0-1");
     });
 }
 
