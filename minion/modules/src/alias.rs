@@ -1,13 +1,14 @@
-//! The `alias.*` states, which manage mail aliases in aliases(5).
+//! The `alias.*` states and the `aliases.*` functions, which manage mail aliases in aliases(5).
 //!
 //! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
 use crate::host::CACHE_DIR;
 use crate::validate::{checked_line, join_lines};
 use crate::{
-    Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
-    parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
+    HostMut, StateFunction, StateResult, parameters,
 };
+use saltern_wire::Map;
 use serde_json::json;
 
 /// The file to edit, unless the setting `aliases.file` names another.
@@ -23,15 +24,22 @@ pub(crate) const STATES: &[StateFunction] = &[
     StateFunction {
         name: "alias.present",
         parameters: parameters!("name, target"),
-        check: |host, args| {
-            check_alias(
-                host,
-                args,
-                Some(checked_line("target", args.texts("target")?.join(", ").trim())?),
-            )
-        },
+        check: |host, args| check_alias(host, args, Some(target(args)?)),
         watch: None,
     },
+];
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("aliases.get_target", |host, args| {
+        Ok(targets(host)?.shift_remove(&args.required_text("alias")?).unwrap_or(json!("")).into())
+    }),
+    Function::reads("aliases.has_target", |host, args| {
+        let stored = targets(host)?.shift_remove(&args.required_text("alias")?);
+        Ok(json!(stored == Some(json!(target(args)?))).into())
+    }),
+    Function::reads("aliases.list_aliases", |host, _| Ok(json!(targets(host)?).into())),
+    Function::writes("aliases.rm_alias", |host, args| edit(host, args, None)),
+    Function::writes("aliases.set_target", |host, args| edit(host, args, Some(target(args)?))),
 ];
 
 /// An entry of the aliases file. For a comment or blank line, only `comment` is set.
@@ -70,6 +78,30 @@ fn parse(text: &str) -> Vec<Entry> {
     }
 
     entries
+}
+
+/// Returns the argument `target` as it is written in the file. Fails if it is empty.
+fn target(args: &Args) -> Result<String, ArgumentError> {
+    let target = checked_line("target", args.texts("target")?.join(", ").trim())?;
+    if target.is_empty() {
+        return Err(ArgumentError("target is empty; specify where the mail goes".into()));
+    }
+    Ok(target)
+}
+
+/// Returns the target of each alias in the file.
+fn targets(host: &Host) -> Result<Map, FunctionError> {
+    let file = host.tree().path_option("aliases.file", DEFAULT_FILE)?;
+    let aliases =
+        parse(&host.read_config(file)?).into_iter().filter(|entry| !entry.name.is_empty());
+    Ok(aliases.map(|entry| (entry.name, entry.target.into())).collect())
+}
+
+/// Implements `aliases.set_target`, or `aliases.rm_alias` if `target` is `None`.
+fn edit(host: &HostMut, args: &Args, target: Option<String>) -> FunctionResult {
+    let args = args.clone().with("name", args.required_text("alias")?);
+    check_alias(host, &args, target)?.apply(host)?;
+    Ok(json!(true).into())
 }
 
 /// Checks that the alias `name` forwards to `target`, or is absent if `target` is `None`.

@@ -24,10 +24,12 @@ mod archive;
 mod cmd;
 mod cp;
 mod cron;
+mod data;
 mod debconf;
 mod disk;
 mod docker;
 pub mod documentation;
+mod environ;
 mod file;
 mod gem;
 mod git;
@@ -51,6 +53,7 @@ pub mod preflight;
 mod ps;
 mod service;
 mod slsutil;
+mod ssh;
 mod ssh_auth;
 mod ssh_known_hosts;
 mod status;
@@ -91,24 +94,33 @@ use server_state;
 /// The implementations of the execution functions, by module.
 const FUNCTIONS: &[&[Function]] = &[
     account::FUNCTIONS,
+    account::shadow::FUNCTIONS,
+    alias::FUNCTIONS,
     alternatives::FUNCTIONS,
     archive::FUNCTIONS,
     cmd::FUNCTIONS,
     cp::FUNCTIONS,
     cron::FUNCTIONS,
+    data::FUNCTIONS,
     disk::FUNCTIONS,
     file::FILTERS,
+    environ::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
     git::FUNCTIONS,
     grains::FUNCTIONS,
+    hosts::FUNCTIONS,
     http::FUNCTIONS,
+    ini::FUNCTIONS,
     network::FUNCTIONS,
     pip::FUNCTIONS,
     pkg::FUNCTIONS,
     pkg::repo::FUNCTIONS,
     ps::FUNCTIONS,
     service::FUNCTIONS,
+    ssh::FUNCTIONS,
+    ssh_auth::FUNCTIONS,
+    ssh_known_hosts::FUNCTIONS,
     status::FUNCTIONS,
     sys::FUNCTIONS,
     sysctl::FUNCTIONS,
@@ -127,6 +139,7 @@ pub const STATES: &[&[StateFunction]] = &[
     cmd::STATES,
     cron::STATES,
     debconf::STATES,
+    environ::STATES,
     file::STATES,
     gem::STATES,
     git::STATES,

@@ -9,6 +9,8 @@ use saltern_wire::{Map, Value};
 const LIMITS: &[&[Limit]] = &[
     crate::archive::LIMITS,
     crate::cmd::LIMITS,
+    crate::cron::LIMITS,
+    crate::environ::LIMITS,
     crate::file::LIMITS,
     crate::http::LIMITS,
     crate::pkg::LIMITS,

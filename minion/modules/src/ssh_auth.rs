@@ -1,15 +1,16 @@
-//! The `ssh_auth.*` states, which manage the keys in a user's `authorized_keys`.
+//! The `ssh_auth.*` states and the `ssh.*` functions that manage the keys in a user's `authorized_keys`.
 //!
 //! **Invariant.** Lines that a state does not manage are preserved byte for byte.
 
 use crate::host::{Permissions, cannot};
 use crate::validate::{checked_line, checked_word};
 use crate::{
-    Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction,
-    parameters,
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionOutput,
+    FunctionResult, Host, HostMut, StateFunction, parameters, ssh,
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
-use saltern_wire::Map;
+use saltern_wire::{Map, Value};
+use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -49,6 +50,108 @@ pub(crate) const STATES: &[StateFunction] = &[
         |host, args| check_keys(host, args, &requested_keys(host, args, "name")?, |_| false),
     ),
 ];
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("ssh.auth_keys", auth_keys),
+    Function::reads("ssh.check_key", |host, args| {
+        let key = AuthorizedKey::from_argument(&args.required_text("key")?, args)?;
+        Ok(json!(status(&key, &stored_keys(host, args, &args.required_text("user")?)?)).into())
+    }),
+    Function::reads("ssh.check_key_file", |host, args| {
+        let stored = stored_keys(host, args, &args.required_text("user")?)?;
+        let keys = requested_keys(host, args, "key")?;
+        Ok(Value::from_iter(keys.iter().map(|key| (key.key.clone(), status(key, &stored)))).into())
+    }),
+    Function::writes("ssh.rm_auth_key", remove_keys),
+    Function::writes("ssh.rm_auth_key_from_file", remove_keys),
+    Function::writes("ssh.set_auth_key", set_keys),
+    Function::writes("ssh.set_auth_key_from_file", set_keys),
+];
+
+/// Returns the keys in the file of `user`. There are none if the user or the file does not exist.
+fn stored_keys(host: &Host, args: &Args, user: &str) -> Result<Vec<AuthorizedKey>, FunctionError> {
+    let Some(file) = KeyFile::for_user(host, args, user)? else { return Ok(Vec::new()) };
+    Ok(String::from_utf8_lossy(&file.read(host)?)
+        .lines()
+        .filter_map(AuthorizedKey::parse)
+        .collect())
+}
+
+/// Returns Salt's word for what `key` needs, given the `stored` keys.
+fn status(key: &AuthorizedKey, stored: &[AuthorizedKey]) -> &'static str {
+    match stored.iter().rfind(|stored| stored.key == key.key) {
+        None => "add",
+        Some(stored) if stored == key => "exists",
+        Some(_) => "update",
+    }
+}
+
+/// Implements `ssh.auth_keys`. The keys are grouped by user, unless the call names a single user.
+fn auth_keys(host: &Host, args: &Args) -> FunctionResult {
+    let algorithm = ssh::fingerprint_algorithm(args)?;
+    let describe = |stored: AuthorizedKey| {
+        let fingerprint = ssh::fingerprint(&stored.key, algorithm)?;
+        let options: Vec<&str> = stored.options.split_terminator(',').collect();
+        let fields = json!({
+            "enc": stored.enc,
+            "comment": stored.comment,
+            "options": options,
+            "fingerprint": fingerprint,
+        });
+        Some((stored.key.clone(), fields))
+    };
+    let keys_of = |user: &str| {
+        stored_keys(host, args, user)
+            .map(|keys| Value::from_iter(keys.into_iter().filter_map(describe)))
+    };
+
+    if let Some(user) = args.non_empty("user").and_then(Value::as_str) {
+        return Ok(keys_of(user)?.into());
+    }
+
+    let mut by_user = json!({});
+    for user in ssh::users(host, args)? {
+        if KeyFile::for_user(host, args, &user)?.is_some_and(|file| host.is_file(&file.path)) {
+            by_user[&user] = keys_of(&user)?;
+        }
+    }
+    Ok(by_user.into())
+}
+
+/// Implements `ssh.set_auth_key` and `ssh.set_auth_key_from_file`. As in Salt, a missing user or an invalid key gives a word and no error, but the job fails.
+fn set_keys(host: &HostMut, args: &Args) -> FunctionResult {
+    let refuse = |word: &str| Ok(FunctionOutput { value: json!(word), retcode: 1 });
+
+    let user = args.required_text("user")?;
+    match args.text("key")? {
+        Some(key) if key.split_whitespace().count() > 1 => return refuse("invalid"),
+        _ if host.home(&user).is_none() => return refuse("fail"),
+        Some(key) if BASE64_STANDARD.decode(&key).is_err() => return refuse("Invalid public key"),
+        Some(_) | None => {}
+    }
+
+    let keys = requested_keys(host, args, "key")?;
+    let changes = check_keys(host, args, &keys, |_| false)?.apply(host)?.changes;
+    let has =
+        |change: &str| changes.as_object().is_some_and(|all| all.values().any(|one| one == change));
+    Ok(json!(if has("Updated") {
+        "replace"
+    } else if has("New") {
+        "new"
+    } else {
+        "no change"
+    })
+    .into())
+}
+
+/// Implements `ssh.rm_auth_key` and `ssh.rm_auth_key_from_file`.
+fn remove_keys(host: &HostMut, args: &Args) -> FunctionResult {
+    let keys = requested_keys(host, args, "key")?;
+    let outcome =
+        check_keys(host, args, &[], |stored| keys.iter().any(|key| key.key == stored.key))?;
+    let was_absent = outcome.apply(host)?.changes == json!({});
+    Ok(json!(if was_absent { "Key not present" } else { "Key removed" }).into())
+}
 
 /// Checks `ssh_auth.manage`: the file has the keys in `ssh_keys` and no others.
 ///

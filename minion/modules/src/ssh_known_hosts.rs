@@ -1,4 +1,4 @@
-//! The `ssh_known_hosts.*` states, which manage host keys in a user's or the system's
+//! The `ssh_known_hosts.*` states and the `ssh.*` functions that manage host keys in a user's or the system's
 //! `known_hosts`.
 //!
 //! **Invariants.** If a fingerprint is given, only the scanned key with that fingerprint is stored.
@@ -6,10 +6,11 @@
 //! link.
 
 use crate::host::{Permissions, cannot};
+use crate::source::{Algorithm, Checksum};
 use crate::validate::join_lines;
 use crate::{
-    Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
-    StateFunction, StateResult, parameters,
+    Access, Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError,
+    FunctionResult, Host, HostMut, Program, StateFunction, StateResult, parameters, ssh,
 };
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine};
 use hmac::{Hmac, KeyInit, Mac};
@@ -34,6 +35,20 @@ pub(crate) const STATES: &[StateFunction] = &[
         check: present,
         watch: None,
     },
+];
+
+pub(crate) const FUNCTIONS: &[Function] = &[
+    Function::reads("ssh.check_known_host", check_known_host),
+    Function::reads("ssh.get_known_host_entries", |host, args| {
+        let file = KnownHosts::read(host, &to_state_args(args)?)?;
+        Ok(file.describe(&file.keys()).into())
+    }),
+    Function::reads("ssh.recv_known_host_entries", recv_known_host_entries),
+    Function::writes("ssh.rm_known_host", |host, args| {
+        let report = absent(host, &to_state_args(args)?)?.apply(host)?;
+        Ok(json!({"status": "removed", "comment": report.comment}).into())
+    }),
+    Function::writes("ssh.set_known_host", set_known_host),
 ];
 
 /// A shell script that replaces the file `$1` with its standard input, and preserves the file's
@@ -67,15 +82,32 @@ impl HostKey {
             .then(|| Self { enc: enc.into(), key: key.into() })
     }
 
-    /// Returns whether this key has `fingerprint`, which is either Salt's hexadecimal SHA-256 or
-    /// MD5, or OpenSSH's Base64 SHA-256.
+    /// Returns whether this key has `fingerprint`, which is either Salt's hexadecimal digest
+    /// or OpenSSH's Base64 SHA-256.
     fn has_fingerprint(&self, fingerprint: &str) -> bool {
         let Ok(bytes) = BASE64_STANDARD.decode(&self.key) else { return false };
         let sha256 = Sha256::digest(&bytes);
         let digits = fingerprint.replace(':', "").to_lowercase();
         fingerprint.trim_start_matches("SHA256:") == BASE64_STANDARD_NO_PAD.encode(sha256)
-            || [hex::encode(sha256), hex::encode(md5::Md5::digest(&bytes))].contains(&digits)
+            || Checksum::parse(&digits)
+                .is_some_and(|hash| hash.matches(bytes.as_slice()).unwrap_or(false))
     }
+}
+
+/// Returns the SSH host in the arguments `name` and `port`, as `known_hosts` names it.
+fn hostname(args: &Args) -> Result<String, ArgumentError> {
+    let name = args.word("name", "._-:[]")?.to_lowercase();
+    let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
+    Ok(port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}")))
+}
+
+/// Formats the `keys` of `hostname` for a result. An empty list becomes null.
+fn describe(keys: &[HostKey], hostname: &str, algorithm: Algorithm) -> Value {
+    let entry = |HostKey { enc, key }: &HostKey| {
+        let fingerprint = ssh::fingerprint(key, algorithm);
+        json!({"hostname": hostname, "enc": enc, "key": key, "fingerprint": fingerprint})
+    };
+    if keys.is_empty() { Value::Null } else { keys.iter().map(entry).collect() }
 }
 
 /// Hashes `hostname` in the format that OpenSSH's `HashKnownHosts` writes.
@@ -90,6 +122,12 @@ fn hash_hostname(hostname: &str, salt: &[u8]) -> String {
     )
 }
 
+/// Hashes `hostname` for the line of `key`. The salt only has to be unique, not secret. OpenSSH expects 20 bytes.
+fn hash_with_new_salt(host: &Host, hostname: &str, key: &str) -> String {
+    let seed = format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros());
+    hash_hostname(hostname, &blake3::hash(seed.as_bytes()).as_bytes()[..20])
+}
+
 /// The content of a `known_hosts` file, together with the SSH host whose keys a state manages.
 struct KnownHosts {
     /// The user who owns the file, or `None` for the system-wide file.
@@ -100,15 +138,15 @@ struct KnownHosts {
     text: String,
     /// The SSH host as `known_hosts` names it, which is `[name]:port` for a non-standard port.
     hostname: String,
+    /// The hash function for the fingerprints in results.
+    algorithm: Algorithm,
 }
 
 impl KnownHosts {
     /// Locates and reads the file that the state's arguments describe. A missing file is empty.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let name = args.word("name", "._-:[]")?.to_lowercase();
+        let hostname = hostname(args)?;
         let user = args.non_empty_line("user")?;
-        let port = args.integer::<u16>("port")?.filter(|port| *port != 22);
-        let hostname = port.map_or_else(|| name.clone(), |port| format!("[{name}]:{port}"));
         let default = if user.is_some() { ".ssh/known_hosts" } else { "/etc/ssh/ssh_known_hosts" };
         let config = args.non_empty_line("config")?.unwrap_or(default.into());
         let home = user.as_ref().and_then(|user| host.home(user));
@@ -132,7 +170,14 @@ impl KnownHosts {
             )?,
         };
 
-        Ok(Self { user, config, path, text, hostname })
+        Ok(Self {
+            user,
+            config,
+            path,
+            text,
+            hostname,
+            algorithm: ssh::fingerprint_algorithm(args)?,
+        })
     }
 
     /// Returns the stored keys of the SSH host.
@@ -142,8 +187,7 @@ impl KnownHosts {
 
     /// Formats `keys` for a state's `changes`. An empty list becomes null.
     fn describe(&self, keys: &[HostKey]) -> Value {
-        let describe = |HostKey { enc, key }: &HostKey| json!({"hostname": self.hostname, "enc": enc, "key": key});
-        if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
+        describe(keys, &self.hostname, self.algorithm)
     }
 
     /// Writes `known_hosts` with the `new` keys replacing the SSH host's keys of the same types. If
@@ -193,14 +237,8 @@ impl KnownHosts {
         }));
 
         for HostKey { enc, key } in new {
-            // The salt for hashing the host name only has to be unique, not secret. OpenSSH expects
-            // 20 bytes.
-            let salt = blake3::hash(
-                format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros())
-                    .as_bytes(),
-            );
             let name = if hash_names {
-                hash_hostname(&self.hostname, &salt.as_bytes()[..20])
+                hash_with_new_salt(host, &self.hostname, key)
             } else {
                 self.hostname.clone()
             };
@@ -327,4 +365,58 @@ fn absent(host: &Host, args: &Args) -> CheckResult {
         StateResult::new(format!("Key for {hostname} is set to be removed from {config}"), changes),
         move |host| Ok(StateResult::new(done, file.replace(host, &[], false)?)),
     )
+}
+
+/// Maps the argument `hostname` of a function to `name`, which the states expect.
+fn to_state_args(args: &Args) -> Result<Args, ArgumentError> {
+    Ok(args.clone().with("name", args.required_text("hostname")?))
+}
+
+fn check_known_host(host: &Host, args: &Args) -> FunctionResult {
+    let stored = KnownHosts::read(host, &to_state_args(args)?)?.keys();
+    let is_current = match (args.non_empty_line("key")?, args.non_empty_line("fingerprint")?) {
+        (Some(key), _) => stored.iter().any(|stored| stored.key == key),
+        (None, Some(fingerprint)) => stored.iter().any(|key| key.has_fingerprint(&fingerprint)),
+        (None, None) => true,
+    };
+    Ok(json!(if stored.is_empty() {
+        "add"
+    } else if is_current {
+        "exists"
+    } else {
+        "update"
+    })
+    .into())
+}
+
+/// Implements `ssh.recv_known_host_entries`, which returns null if the SSH host offers no key.
+fn recv_known_host_entries(host: &Host, args: &Args) -> FunctionResult {
+    let args = to_state_args(args)?;
+    let name = hostname(&args)?;
+    let keys = match scan(host, &name, None, &args) {
+        Ok(keys) => keys,
+        Err(FunctionError::Failed(_)) if host.has_tool("ssh-keyscan") => Vec::new(),
+        Err(error) => return Err(error),
+    };
+
+    let shown = if args.flag("hash_known_hosts", true)? {
+        hash_with_new_salt(host, &name, "")
+    } else {
+        name
+    };
+    Ok(describe(&keys, &shown, ssh::fingerprint_algorithm(&args)?).into())
+}
+
+fn set_known_host(host: &HostMut, args: &Args) -> FunctionResult {
+    let args = to_state_args(args)?;
+    let mut changes = present(host, &args)?.apply(host)?.changes;
+    if changes != json!({}) {
+        changes["status"] = "updated".into();
+        return Ok(changes.into());
+    }
+
+    let enc = args.non_empty_text("enc")?;
+    let stored = KnownHosts::read(host, &args)?.keys().into_iter();
+    let keys = stored.filter(|key| enc.as_ref().is_none_or(|enc| *enc == key.enc));
+    Ok(json!({"status": "exists", "keys": Value::from_iter(keys.map(|key| key.key))}).into())
 }

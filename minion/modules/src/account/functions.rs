@@ -1,10 +1,12 @@
 //! The `user.*` and `group.*` execution functions.
 
 use super::{ACCOUNT_NAME_CHARS, AccountEntry, Group, User, group, name, names, user};
-use crate::{Access, Args, Function, FunctionResult, Host, HostMut, Program};
+use crate::{Access, Args, Function, FunctionOutput, FunctionResult, Host, HostMut, Program};
 use saltern_wire::Value;
 use serde_json::json;
-use std::collections::BTreeSet;
+
+/// The exit code with which a shell reports a missing program.
+const EXIT_NOT_INSTALLED: i32 = 127;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("group.add", |host, args| run(host, &group::groupadd(host, args)?)),
@@ -28,7 +30,13 @@ pub(crate) const FUNCTIONS: &[Function] = &[
                 .args([names(args, "members_list")?.join(","), name(args)?]),
         )
     }),
-    Function::writes("user.add", |host, args| user::create(host, args).map(|_| json!(true).into())),
+    Function::writes("user.add", |host, args| {
+        let user = name(args)?;
+        if User::find(host, &user, false)?.is_some() {
+            return Ok(failure(&format!("user {user} already exists")));
+        }
+        user::create(host, args).map(|_| json!(true).into())
+    }),
     Function::writes("user.chfullname", change_gecos),
     Function::writes("user.chgid", usermod),
     Function::writes("user.chgroups", usermod),
@@ -54,18 +62,26 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("user.list_groups", |host, args| {
         Ok(user_info(host, args)?.value.get("groups").map_or(json!([]), Value::clone).into())
     }),
-    Function::reads("user.list_users", |host, _| {
-        Ok(json!(User::all(host)?.into_iter().map(|user| user.name).collect::<BTreeSet<_>>())
-            .into())
-    }),
+    Function::reads("user.list_users", |host, _| Ok(json!(super::user_names(host)?).into())),
     Function::reads("user.primary_group", |host, args| {
         Ok(json!(host.group_name(User::existing(host, &name(args)?)?.gid)).into())
     }),
     Function::writes("user.rename", usermod),
 ];
 
-fn run(host: &HostMut, program: &Program) -> FunctionResult {
-    host.run(program)?.checked().map(|_| json!(true).into())
+/// Runs a program that changes an account, and returns whether it succeeded.
+pub(super) fn run(host: &HostMut, program: &Program) -> FunctionResult {
+    let output = host.run(program)?;
+    if output.retcode == EXIT_NOT_INSTALLED {
+        return output.checked().map(|_| json!(false).into());
+    }
+    Ok(output.checked().map_or_else(|error| failure(&error), |_| json!(true).into()))
+}
+
+/// Logs `error` and returns `False`, as Salt does, so that a template can test the result. The job fails.
+fn failure(error: &impl std::fmt::Display) -> FunctionOutput {
+    tracing::error!(%error, "cannot change the account");
+    FunctionOutput { value: json!(false), retcode: 1 }
 }
 
 fn user_info(host: &Host, args: &Args) -> FunctionResult {
@@ -110,9 +126,10 @@ fn change_gecos(host: &HostMut, args: &Args) -> FunctionResult {
 /// Adds the user `username` to the group `name`, or removes the user if `should_be_member` is
 /// false. Does nothing if the membership is already correct.
 fn set_membership(host: &HostMut, args: &Args, should_be_member: bool) -> FunctionResult {
-    let group = Group::existing(host, &name(args)?)?;
+    let name = name(args)?;
     let user = args.word("username", ACCOUNT_NAME_CHARS)?;
-    if group.members.contains(&user) == should_be_member {
+    let group = Group::find(host, &name, false)?;
+    if group.is_some_and(|group| group.members.contains(&user)) == should_be_member {
         return Ok(json!(true).into());
     }
 
@@ -120,6 +137,6 @@ fn set_membership(host: &HostMut, args: &Args, should_be_member: bool) -> Functi
         host,
         &host
             .tool(if should_be_member { "gpasswd --add" } else { "gpasswd --delete" })
-            .args([user, group.name]),
+            .args([user, name]),
     )
 }

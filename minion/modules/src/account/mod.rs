@@ -1,13 +1,14 @@
-//! The `user.*` and `group.*` functions and states, which change accounts with the programs of
+//! The `user.*`, `group.*` and `shadow.*` functions and states, which change accounts with the programs of
 //! shadow-utils.
 //!
 //! **Invariants.** The host's files are read first, and its name service is only queried for
-//! accounts that are not in them. A password or password hash never appears on a command line or in
-//! a result.
+//! accounts that are not in them. A password or password hash never appears on a command line.
+//! Only `shadow.info` and `shadow.gen_password` return a hash.
 
 mod functions;
 pub(crate) mod group;
 mod password;
+pub(crate) mod shadow;
 pub(crate) mod user;
 
 pub(crate) use functions::FUNCTIONS;
@@ -157,6 +158,14 @@ impl Group {
     fn info(&self) -> Value {
         json!({"name": self.name, "passwd": "x", "gid": self.gid, "members": self.members})
     }
+}
+
+/// Returns the sorted names of all users, including those from the name service.
+///
+/// Fails if `getent` fails.
+pub(crate) fn user_names(host: &Host) -> Result<Vec<String>, FunctionError> {
+    let names: BTreeSet<String> = User::all(host)?.into_iter().map(|user| user.name).collect();
+    Ok(names.into_iter().collect())
 }
 
 fn name(args: &Args) -> Result<String, ArgumentError> {

@@ -6,7 +6,7 @@ use crate::{Args, ArgumentError, FunctionError, Host};
 
 /// The password ageing fields, as (state parameter, `chage` option), in the order of their columns
 /// in shadow(5).
-const AGEING_FIELDS: [(&str, &str); 6] = [
+pub(super) const AGEING_FIELDS: [(&str, &str); 6] = [
     ("date", "--lastday"),
     ("mindays", "--mindays"),
     ("maxdays", "--maxdays"),

@@ -9,7 +9,10 @@
 mod table;
 
 use crate::account::ACCOUNT_NAME_CHARS;
+use crate::file::describe_change;
 use crate::host::cannot;
+use crate::limit::{Limit, other_template_engine};
+use crate::source::ContentSource;
 use crate::validate::{checked_line, checked_word};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
@@ -39,6 +42,14 @@ pub(crate) const STATES: &[StateFunction] = &[
         check: |host, args| check(host, args, "Cron env", set_variable),
         watch: None,
     },
+    StateFunction::new(
+        "cron.file",
+        parameters!(
+            "name, source_hash='', source_hash_name=None, user='root', template=None, \
+             context=None, replace=True, defaults=None, backup='', **kwargs"
+        ),
+        check_file,
+    ),
     StateFunction {
         name: "cron.present",
         parameters: parameters!(
@@ -62,6 +73,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("cron.set_env", |host, args| edit_crontab(host, args, set_variable)),
     Function::writes("cron.set_job", |host, args| edit_crontab(host, args, set_job)),
     Function::writes("cron.set_special", |host, args| edit_crontab(host, args, set_job)),
+];
+
+/// The features of Salt's `cron` states that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::arguments(&["backup"]).of_states(&["cron.file"]),
+    Limit::check(other_template_engine).of_states(&["cron.file"]),
 ];
 
 /// The names of the five time fields of a cron job, each with the range that `random` chooses from.
@@ -117,6 +134,50 @@ fn check(host: &Host, args: &Args, noun: &str, edit: EditFn) -> CheckResult {
     CheckOutcome::needs_change(
         StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()),
         move |host| edit_crontab(host, &args, edit).map(|_| done),
+    )
+}
+
+/// Checks `cron.file`: the user's whole crontab is the content of the source `name`.
+fn check_file(host: &Host, args: &Args) -> CheckResult {
+    let user = user(args)?;
+    if !args.flag("replace", true)? {
+        // Salt takes even a missing crontab for an existing one.
+        return CheckOutcome::in_sync(format!(
+            "User {user} already has a crontab. No changes made"
+        ));
+    }
+
+    let source = ContentSource::new(args.required_text("name")?, args.clone())?;
+    if let Some(problem) = source.missing_local_file(host) {
+        return CheckOutcome::missing_prerequisite(problem);
+    }
+    source.checksum(host)?;
+    let content = match args.non_empty("template") {
+        Some(_) => {
+            let mut variables = args.keywords().clone();
+            variables.insert("user".into(), user.as_str().into());
+            source.render(host, variables)?
+        }
+        None => source.fetch(host)?.bytes()?,
+    };
+    let new = String::from_utf8(content).map_err(cannot("install the crontab of", &user))?;
+
+    // An earlier state may still install cron or create the user.
+    let can_exist = host.has_tool("crontab") && host.uid(&user).is_some();
+    let old = if can_exist { read_crontab(host, &user)? } else { String::new() };
+    if can_exist && old.trim_end_matches('\n') == new.trim_end_matches('\n') {
+        return CheckOutcome::in_sync(format!("Crontab for user {user} is in the correct state"));
+    }
+
+    // Salt shows a missing crontab as one empty line.
+    let old = if old.is_empty() { "\n" } else { &old };
+    let changes = json!({"diff": describe_change(args, old.as_bytes(), new.as_bytes())?});
+    CheckOutcome::needs_change(
+        StateResult::new(format!("Crontab for user {user} is set to be updated"), changes.clone()),
+        move |host| {
+            host.execute(&crontab(host, &user).arg("-").stdin(new))?;
+            Ok(StateResult::new(format!("Crontab for user {user} was updated"), changes))
+        },
     )
 }
 
@@ -206,7 +267,10 @@ fn set_job(host: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome,
 
     // Without a `comment` argument, the job keeps its existing comment.
     let comment = match args.text("comment")? {
-        Some(text) => table::normalize_comment(&text),
+        Some(text) => {
+            let ending = if text.ends_with('\n') { "\n" } else { "" };
+            table::normalize_comment(&text).map(|comment| comment + ending)
+        }
         None => old.as_ref().and_then(|old| old.comment.clone()),
     };
 
@@ -217,7 +281,7 @@ fn set_job(host: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome,
 
     let edited = match old {
         None => EditOutcome::New,
-        Some(old) if old == job => EditOutcome::Present,
+        Some(old) if old.is_same_as(&job) => EditOutcome::Present,
         Some(_) => EditOutcome::Updated,
     };
     table.jobs.push(job);

@@ -115,6 +115,15 @@ impl CronJob {
         }
     }
 
+    /// Returns whether the two jobs are equal, apart from a line break at the end of the comment.
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
+        let trimmed = |job: &Self| Self {
+            comment: job.comment.as_ref().map(|comment| comment.trim_end().to_owned()),
+            ..job.clone()
+        };
+        trimmed(self) == trimmed(other)
+    }
+
     fn has_identifier(&self) -> bool {
         self.identifier.as_deref().is_some_and(|identifier| identifier != NO_IDENTIFIER)
     }
@@ -141,11 +150,14 @@ impl CronJob {
         let (before, from_identifier) = comments.rsplit_once(IDENTIFIER).unwrap_or((&comments, ""));
         let (identifier, after) =
             from_identifier.split_at(from_identifier.find('\n').unwrap_or(from_identifier.len()));
+
+        // A comment that ends with a line break puts the identifier on a line of its own.
+        let ending = if before.ends_with("\n#  ") { "\n" } else { "" };
         Some(Self {
             times,
             command: rest.trim_end().into(),
             identifier: (!identifier.is_empty()).then(|| identifier.trim().into()),
-            comment: normalize_comment(&format!("{before}{after}")),
+            comment: normalize_comment(&format!("{before}{after}")).map(|comment| comment + ending),
             disabled: line.starts_with(DISABLED),
         })
     }
@@ -181,6 +193,12 @@ pub(super) fn normalize_comment(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_identifier_on_its_own_line_stays_there() {
+        let text = format!("{MANAGED_MARKER}\n# a\n#  SALT_CRON_IDENTIFIER:1\n5 3 * * * backup\n");
+        assert_eq!(Crontab::parse(&text).text(), text);
+    }
 
     #[test]
     fn a_job_with_the_placeholder_of_old_salt_is_found_by_its_command() {

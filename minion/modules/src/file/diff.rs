@@ -21,7 +21,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 /// placeholder instead if `show_changes` is false, or if either content is binary or too large.
 ///
 /// Fails if `show_changes` is not a boolean.
-pub(super) fn describe_change(
+pub(crate) fn describe_change(
     args: &Args,
     old: &[u8],
     new: &[u8],

@@ -31,6 +31,7 @@ mod replace;
 mod symlink;
 pub(crate) mod text;
 
+pub(crate) use diff::describe_change;
 pub(crate) use filters::FILTERS;
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;

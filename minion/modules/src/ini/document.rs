@@ -73,7 +73,7 @@ impl IniDocument {
             lines.drain(..lines.iter().position(has_content).unwrap_or(0));
         }
 
-        Self { sections, separator: separator.into() }
+        Self { sections: merge_duplicates(sections), separator: separator.into() }
     }
 
     /// Returns the options of `section`. If a key occurs twice, the later value wins.
@@ -155,6 +155,25 @@ impl IniDocument {
 
         text
     }
+}
+
+/// Merges each section into the first one of the same name, as Salt does. An option that both have takes the later value.
+fn merge_duplicates(sections: Vec<Section>) -> Vec<Section> {
+    let mut merged: Vec<Section> = Vec::new();
+    for section in sections {
+        let Some(first) = merged.iter_mut().find(|first| first.name == section.name) else {
+            merged.push(section);
+            continue;
+        };
+
+        for line in section.lines {
+            match first.lines.iter_mut().rfind(|old| old.key.is_some() && old.key == line.key) {
+                Some(old) => *old = line,
+                None => first.lines.push(line),
+            }
+        }
+    }
+    merged
 }
 
 /// Returns `value` in the form that it has when it is read back from an INI file.

@@ -1,12 +1,12 @@
-//! The `ini.*` states, which manage individual options and sections of INI files. A file that needs
+//! The `ini.*` states and functions, which manage individual options and sections of INI files. A file that needs
 //! no change is not rewritten, so it keeps its formatting.
 
 mod document;
 
 use crate::file::{TextFile, absolute_path_arg};
 use crate::{
-    Args, CheckOutcome, CheckResult, FunctionError, Host, StateFunction, StateResult, parameters,
-    python,
+    Args, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host, HostMut,
+    StateFunction, StateResult, parameters, python,
 };
 use document::IniDocument;
 use saltern_wire::{Map, Value};
@@ -41,16 +41,80 @@ pub(super) const STATES: &[StateFunction] = &[
     },
 ];
 
-/// Checks an `ini` state. `edit` applies the state to the parsed file in memory and returns the
-/// changes that it made.
-fn check(
+pub(super) const FUNCTIONS: &[Function] = &[
+    Function::reads("ini.get_ini", |host, args| {
+        let (_, document) = read(host, args, "file_name")?;
+        let mut content = document.options("");
+        for section in document.sections.iter().filter(|section| !section.name.is_empty()) {
+            content.insert(section.name.clone(), document.options(&section.name).into());
+        }
+        Ok(json!(content).into())
+    }),
+    Function::reads("ini.get_option", |host, args| {
+        let options = read(host, args, "file_name")?.1.options(&section(args)?);
+        Ok(json!(options.get(&args.required_text("option")?)).into())
+    }),
+    Function::reads("ini.get_section", |host, args| {
+        Ok(json!(read(host, args, "file_name")?.1.options(&section(args)?)).into())
+    }),
+    Function::writes("ini.remove_option", remove_option),
+    Function::writes("ini.remove_section", |host, args| {
+        let name = section(args)?;
+        let removed =
+            edit_file(host, &args.clone().with("sections", name.as_str()), sections_absent)?;
+        Ok(removed[&name].clone().into())
+    }),
+    Function::writes("ini.set_option", |host, args| {
+        Ok(edit_file(host, args, options_present)?.into())
+    }),
+];
+
+/// A function that applies a state to a parsed file in memory, and returns the changes that it made.
+type EditFn = fn(&mut IniDocument, &Args) -> Result<Map, FunctionError>;
+
+/// Reads and parses the file whose path is in the argument `parameter`. A missing file is empty.
+fn read(
     host: &Host,
     args: &Args,
-    edit: fn(&mut IniDocument, &Args) -> Result<Map, FunctionError>,
-) -> CheckResult {
-    let file = TextFile::read_or_empty(host, args, &absolute_path_arg(host, args, "name")?)?;
-    let mut document =
+    parameter: &str,
+) -> Result<(TextFile, IniDocument), FunctionError> {
+    let file = TextFile::read_or_empty(host, args, &absolute_path_arg(host, args, parameter)?)?;
+    let document =
         IniDocument::parse(&file.text, args.non_empty_text("separator")?.as_deref().unwrap_or("="));
+    Ok((file, document))
+}
+
+/// Returns the argument `section`. The options before the first header have the empty name.
+fn section(args: &Args) -> Result<String, FunctionError> {
+    Ok(args.non_empty_text("section")?.unwrap_or_default())
+}
+
+/// Applies `edit` to the file `file_name` of an execution function, and returns the changes.
+fn edit_file(host: &HostMut, args: &Args, edit: EditFn) -> Result<Value, FunctionError> {
+    let args = args.clone().with("name", args.required_text("file_name")?);
+    Ok(check(host, &args, edit)?.apply(host)?.changes)
+}
+
+/// Implements `ini.remove_option`. As in Salt, the option is removed from before the first header if the file does not have the section.
+fn remove_option(host: &HostMut, args: &Args) -> FunctionResult {
+    let (file, mut document) = read(host, args, "file_name")?;
+    let mut name = section(args)?;
+    if document.sections.iter().all(|section| section.name != name) {
+        name.clear();
+    }
+
+    let option = args.required_text("option")?;
+    let value = document.options(&name).shift_remove(&option);
+    if value.is_some() {
+        document.remove(&name, &option);
+        file.write(host, &document.text(/* no_spaces */ false))?;
+    }
+    Ok(json!(value).into())
+}
+
+/// Checks an `ini` state by trying `edit` on the parsed file.
+fn check(host: &Host, args: &Args, edit: EditFn) -> CheckResult {
+    let (file, mut document) = read(host, args, "name")?;
     let changes = edit(&mut document, args)?;
     if changes.is_empty() {
         return CheckOutcome::in_sync("No anomaly detected");

@@ -65,22 +65,27 @@ fn only_these_functions_run_without_a_journal_entry() {
 #[test]
 fn only_these_functions_are_strictly_read_only_without_being_pure() {
     let expected = "
-        pkg.info_installed pkg.list_downloaded pkg.which
-        alternatives.check_exists alternatives.check_installed alternatives.display
-        alternatives.show_current alternatives.show_link cmd.has_exec cmd.which cmd.which_bin
-        cp.hash_file cp.is_cached cron.list_tab cron.ls cron.raw_cron disk.blkid disk.inodeusage
-        disk.percent disk.usage file.basename file.check_hash file.contains file.contains_regex
+        aliases.get_target aliases.has_target aliases.list_aliases alternatives.check_exists
+        alternatives.check_installed alternatives.display alternatives.show_current
+        alternatives.show_link cmd.has_exec cmd.which cmd.which_bin cp.hash_file cp.is_cached
+        cron.list_tab cron.ls cron.raw_cron data.get data.has_key data.items data.keys data.load
+        data.values disk.blkid disk.inodeusage disk.percent disk.usage environ.get environ.has_value
+        environ.item environ.items file.basename file.check_hash file.contains file.contains_regex
         file.directory_exists file.dirname file.diskusage file.file_exists file.find file.get_gid
         file.get_group file.get_hash file.get_mode file.get_sum file.get_uid file.get_user
         file.gid_to_group file.grep file.group_to_gid file.is_bin_file file.is_empty file.is_link
         file.is_text_file file.join file.list_files file.normpath file.path_exists_glob file.read
         file.readdir file.readlink file.search file.stats file.uid_to_user file.user_to_uid
-        group.getent group.info pkg.file_list pkg.list_pkgs pkg.list_repos pkg.owner pkg.version
-        pkg.version_cmp ps.boot_time ps.cpu_percent ps.disk_usage ps.get_pid_list
-        ps.network_io_counters ps.num_cpus ps.pgrep ps.proc_info ps.swap_memory ps.top
-        ps.total_physical_memory ps.virtual_memory service.available service.disabled
-        service.enabled service.get_all service.get_disabled service.get_enabled service.get_running
-        service.masked service.missing service.show service.status status.time sys.argspec sys.doc
+        group.getent group.info hosts.get_alias hosts.get_ip hosts.has_pair hosts.list_hosts
+        ini.get_ini ini.get_option ini.get_section pkg.file_list pkg.info_installed
+        pkg.list_downloaded pkg.list_pkgs pkg.list_repos pkg.owner pkg.version pkg.version_cmp
+        pkg.which ps.boot_time ps.cpu_percent ps.disk_usage ps.get_pid_list ps.network_io_counters
+        ps.num_cpus ps.pgrep ps.proc_info ps.swap_memory ps.top ps.total_physical_memory
+        ps.virtual_memory service.available service.disabled service.enabled service.get_all
+        service.get_disabled service.get_enabled service.get_running service.masked service.missing
+        service.show service.status shadow.default_hash shadow.gen_password shadow.info
+        shadow.list_users ssh.auth_keys ssh.check_key ssh.check_known_host
+        ssh.get_known_host_entries ssh.host_keys ssh.user_keys status.time sys.argspec sys.doc
         sys.list_functions sys.list_modules sys.list_state_functions sys.list_state_modules
         sys.state_argspec sys.state_doc sysctl.get sysctl.show system.get_computer_desc
         system.get_computer_name system.get_system_date system.get_system_date_time
@@ -99,7 +104,7 @@ fn only_these_functions_are_read_only_but_not_strictly() {
         git.list_branches git.list_tags git.ls_remote git.remotes git.revision git.status
         git.version pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version
         pkg.available_version pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades
-        pkg.upgrade_available
+        pkg.upgrade_available ssh.check_key_file ssh.recv_known_host_entries
     ";
     assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
 }

@@ -4,6 +4,7 @@
 mod accounts;
 mod alternatives;
 mod downloads;
+mod host_files;
 mod http;
 mod ps_and_disk;
 mod refusals;

@@ -168,7 +168,7 @@ fn cron(host: &Sandbox) {
         "dayweek": "*",
         "cmd": "c",
         "identifier": "1",
-        "comment": "why",
+        "comment": "why\n",
         "commented": true,
     });
     assert_eq!(jobs(), json!([job]));

@@ -5,17 +5,22 @@
 //! grant was not meant to allow, such as the environment of the package manager.
 
 mod account;
+mod aliases;
 mod alternatives;
 mod archive;
 mod cmd;
 mod cp;
 mod cron;
+mod data;
 mod disk;
 mod engine;
+mod environ;
 mod file;
 mod git;
 mod grains;
+mod hosts;
 mod http;
+mod ini;
 mod mine;
 mod network;
 mod pip;
@@ -24,6 +29,8 @@ mod ps;
 mod renderer;
 mod saltutil;
 mod service;
+mod shadow;
+mod ssh;
 mod status;
 mod sys;
 mod sysctl;
@@ -36,17 +43,22 @@ use super::Entry;
 /// The rows of all modules.
 pub(super) const BY_MODULE: &[&[Entry]] = &[
     account::ROWS,
+    aliases::ROWS,
     alternatives::ROWS,
     archive::ROWS,
     cmd::ROWS,
     cp::ROWS,
     cron::ROWS,
+    data::ROWS,
     disk::ROWS,
     engine::ROWS,
+    environ::ROWS,
     file::ROWS,
     git::ROWS,
     grains::ROWS,
+    hosts::ROWS,
     http::ROWS,
+    ini::ROWS,
     mine::ROWS,
     network::ROWS,
     pip::ROWS,
@@ -55,6 +67,8 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     renderer::ROWS,
     saltutil::ROWS,
     service::ROWS,
+    shadow::ROWS,
+    ssh::ROWS,
     status::ROWS,
     sys::ROWS,
     sysctl::ROWS,
