@@ -122,7 +122,10 @@ pub(crate) fn entries_of(sources: &[Value]) -> Result<IndexMap<Value, Value>, Er
             continue;
         }
         for pair in iterate(source)? {
-            entries.push((pair.get_item_by_index(0)?, pair.get_item_by_index(1)?));
+            let [key, value] = <[Value; 2]>::try_from(iterate(&pair)?).map_err(|_| {
+                template_error("a dictionary can be built or updated only from pairs")
+            })?;
+            entries.push((key, value));
         }
     }
     Ok(entries.into_iter().map(|(key, value)| (key, to_mutable(&value))).collect())
@@ -282,6 +285,12 @@ impl Object for Map {
             "keys" => Ok(List::view("dict_keys", self.entries().into_keys())),
             "values" => Ok(List::view("dict_values", self.entries().into_values())),
             "copy" => Ok(Self::value(self.entries(), self.ordered)),
+            "fromkeys" => {
+                let (keys, value): (Value, Option<Value>) = from_args(args)?;
+                let value = value.map_or(none, |value| to_mutable(&value));
+                let entries = iterate(&keys)?.into_iter().map(|key| (key, value.clone()));
+                Ok(Self::value(entries.collect(), self.ordered))
+            }
             "update" => {
                 let new_entries = entries_of(args)?;
                 new_entries.values().try_for_each(|value| check_acyclic(&this, value))?;
@@ -417,10 +426,16 @@ impl Object for List {
                 Ok(none)
             }
             "index" => {
-                let (item,): (Value,) = from_args(args)?;
-                let position = self.items().iter().position(|current| *current == item);
-                position
-                    .map(Value::from)
+                let (item, start, end): (Value, Option<i64>, Option<i64>) = from_args(args)?;
+
+                // A negative bound counts from the end.
+                let items = self.items();
+                let bound = |given: i64| if given < 0 { given + items.len() as i64 } else { given };
+                let range = start.map_or(0, bound)..end.map_or(i64::MAX, bound);
+                (0_i64..)
+                    .zip(items.iter())
+                    .find(|(position, current)| range.contains(position) && **current == item)
+                    .map(|(position, _)| Value::from(position))
                     .ok_or_else(|| template_error(format!("{item:?} is not in list")))
             }
             "count" => {

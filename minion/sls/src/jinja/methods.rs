@@ -1,7 +1,7 @@
-//! The methods of Python's `str` that `minijinja_contrib` lacks or implements differently.
+//! The methods of Python's strings and numbers that `minijinja_contrib` lacks or implements differently.
 
 use super::arguments::Arguments;
-use crate::data::{Value, ValueKind, iterate, list_of, python_str, template_error, tuple};
+use crate::data::{Map, Value, ValueKind, iterate, list_of, python_str, template_error, tuple};
 use minijinja::{Error, ErrorKind, State};
 use minijinja_contrib::pycompat::unknown_method_callback;
 
@@ -14,7 +14,10 @@ pub(super) fn call_python_method(
     values: &[Value],
 ) -> Result<Value, Error> {
     let Some(string) = value.as_str() else {
-        return unknown_method_callback(state, value, method, values);
+        return match call_number_method(value, method).filter(|_| values.is_empty()) {
+            Some(result) => Ok(result),
+            None => unknown_method_callback(state, value, method, values),
+        };
     };
 
     let arguments = Arguments::from_values(values);
@@ -106,6 +109,43 @@ pub(super) fn call_python_method(
         }
         _ => return unknown_method_callback(state, value, method, values),
     })
+}
+
+/// Calls a method without arguments on a number. Returns `None` if `value` is not a number or lacks the method.
+fn call_number_method(value: &Value, method: &str) -> Option<Value> {
+    match method {
+        "bit_length" if value.is_integer() => {
+            let magnitude = i128::try_from(value.clone()).ok()?.unsigned_abs();
+            Some((u128::BITS - magnitude.leading_zeros()).into())
+        }
+        "is_integer" if value.kind() == ValueKind::Number && !value.is_integer() => {
+            Some((f64::try_from(value.clone()).ok()?.fract() == 0.0).into())
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether it is certain that the Python type of `value` has no method called `name`.
+pub(super) fn python_lacks_method(value: &Value, name: &str) -> bool {
+    let methods = match value.kind() {
+        ValueKind::Number | ValueKind::Bool => {
+            "as_integer_ratio bit_count bit_length conjugate from_bytes from_number fromhex hex \
+             is_integer to_bytes"
+        }
+        ValueKind::String => {
+            "capitalize casefold center count encode endswith expandtabs find format format_map \
+             index isalnum isalpha isascii isdecimal isdigit isidentifier islower isnumeric \
+             isprintable isspace istitle isupper join ljust lower lstrip maketrans partition \
+             removeprefix removesuffix replace rfind rindex rjust rpartition rsplit rstrip split \
+             splitlines startswith strip swapcase title translate upper zfill"
+        }
+        ValueKind::Seq => "append clear copy count extend index insert pop remove reverse sort",
+        _ if value.downcast_object_ref::<Map>().is_some() => {
+            "clear copy fromkeys get items keys move_to_end pop popitem setdefault update values"
+        }
+        _ => return false,
+    };
+    !name.starts_with('_') && !methods.split(' ').any(|method| method == name)
 }
 
 /// Returns `word` with its first character in upper case and the rest in lower case.

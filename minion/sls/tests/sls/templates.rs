@@ -88,7 +88,9 @@ fn filters_for_lists_and_tables_reject_invalid_input() {
         ("['|a|', '|1|']|mysql_to_dict('b')", "a table that has the column 'b'"),
         ("['|' ~ 'a' * 257]|mysql_to_dict('b')", "column names of at most 256 characters"),
         ("[1]|json_encode_dict", "json_encode_dict or json_decode_dict needs a dictionary"),
-        ("'a'|method_call('nothing')", "no method named nothing"),
+        ("'a'|method_call('translate')", "no method named translate"),
+        ("{}.update(['abc'])", "a dictionary can be built or updated only from pairs"),
+        ("[1]|load_json", "the filter load_json parses a string, but got a value of type"),
     ]);
 }
 

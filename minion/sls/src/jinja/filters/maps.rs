@@ -133,7 +133,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
     add_filter(environment, &["update_dict_key_value"], |map, arguments| {
         update_nested_key(map, arguments, |old, new| {
-            Ok(map_of(old.iter().chain([&new]).flat_map(pairs)))
+            let old_entries = old.map(|old| require_pairs("update_dict_key_value", &old));
+            let old_entries = old_entries.transpose()?.unwrap_or_default();
+            Ok(map_of(old_entries.into_iter().chain(entries_of(&[new])?)))
         })
     });
 }

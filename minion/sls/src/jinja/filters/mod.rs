@@ -25,7 +25,7 @@ use crate::data::{
     python_str, template_error, to_mutable,
 };
 use minijinja::value::{Kwargs, Rest};
-use minijinja::{Environment, Error, State};
+use minijinja::{Environment, Error, ErrorKind, State};
 use std::sync::Arc;
 
 type Result<T = Value> = std::result::Result<T, Error>;
@@ -154,8 +154,8 @@ fn add_data_filters(environment: &mut Environment<'_>) {
 
     environment.add_filter("skip", |_: Value| "");
 
-    // The method itself tracks what it derives from secrets and untrusted strings. Salt returns
-    // none for an unknown method. That is an error here, because Python may have the method.
+    // The method itself tracks what it derives from secrets and untrusted strings. As in Salt, a method that
+    // does not exist gives none. One that only Python has is an error.
     environment.add_filter(
         "method_call",
         |state: &mut State<'_, '_>,
@@ -166,12 +166,34 @@ fn add_data_filters(environment: &mut Environment<'_>) {
             if named.args().next().is_some() {
                 values.push(named.into());
             }
-            value.call_method(state, &name, &values)
+
+            let result = value.call_method(state, &name, &values);
+            let is_unknown =
+                result.as_ref().is_err_and(|error| error.kind() == ErrorKind::UnknownMethod);
+            if is_unknown && super::methods::python_lacks_method(&value, &name) {
+                return Ok(Value::from(()));
+            }
+            result
         },
     );
 
-    environment.add_filter("load_yaml", |text: String| parse_content("yaml", &text));
-    environment.add_filter("load_json", |text: String| parse_content("json", &text));
+    for (name, format) in [("load_yaml", "yaml"), ("load_json", "json")] {
+        environment.add_filter(name, move |state: &mut State<'_, '_>, value: Value| {
+            // An imported template stands for its output.
+            let is_template =
+                value.as_object().is_some_and(|object| object.type_name().ends_with("::Module"));
+            if value.is_undefined() {
+                parse_content(format, &state.format(value)?)
+            } else if value.as_str().is_some() || is_template {
+                parse_content(format, &value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+            } else {
+                Err(template_error(format!(
+                    "the filter {name} parses a string, but got a value of type {}",
+                    value.kind()
+                )))
+            }
+        });
+    }
     environment.add_filter("load_text", |text: String| text);
     add_filter(environment, &["yaml_dquote"], |value, _| {
         Ok(double_quoted(&python_str(&value)).into())
