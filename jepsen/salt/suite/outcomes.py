@@ -80,7 +80,9 @@ def failure_of(record, stock=False):
     if any(call["panicked"] for call in record["calls"]):
         return "panic"
     if record["failures"]:
-        return ",".join(map(str, sorted({failure["line"] for failure in record["failures"]})))
+        # The class tells a missing exception, for example, from one with another message.
+        places = sorted({(failure["line"], failure["error"]) for failure in record["failures"]})
+        return ",".join(f"{line}:{error}".removesuffix(":AssertionError") for line, error in places)
     if record["skipped"] is not None:
         return "skipped"
     # Otherwise a test that only runs stock Salt's Python code would count for Saltern.

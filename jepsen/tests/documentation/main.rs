@@ -14,5 +14,6 @@ mod functions;
 mod markdown;
 mod metrics;
 mod page;
+mod salt_suite;
 mod settings;
 mod site;

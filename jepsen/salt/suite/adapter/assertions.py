@@ -22,7 +22,7 @@ def recorded_assertion():
     except (AssertionError, LookupError, TypeError) as error:
         # The first frame is this function's, and the second is the test's.
         frame = traceback.extract_tb(error.__traceback__)[1]
-        record.add_failure(frame.lineno, f"{frame.line}\n{type(error).__name__}: {error}")
+        record.add_failure(frame.lineno, type(error), f"{frame.line}\n{error}")
 
 
 class EncloseAssertions(ast.NodeTransformer):
@@ -42,6 +42,11 @@ class EncloseAssertions(ast.NodeTransformer):
         # The older tests call methods such as `self.assertEqual`.
         called = getattr(node.value, "func", None)
         return self.enclose(node) if getattr(called, "attr", "").startswith("assert") else node
+
+    def visit_With(self, node):
+        # `pytest.raises` fails with an AssertionError if only the message is not as expected.
+        self.generic_visit(node)
+        return self.enclose(node) if "raises" in ast.unparse(node.items[0]).lower() else node
 
     def enclose(self, node):
         block = ast.parse("with recorded_assertion(): pass").body[0]

@@ -43,9 +43,10 @@ def add_call(words, exit_code, stdout, stderr, started):
     )
 
 
-def add_failure(line, message):
+def add_failure(line, error_class, message):
     """Records a failure at a line of the test's file. The line is 0 if it is unknown."""
-    current.failures.append({"line": line, "message": message[:TEXT_CHARS_MAX]})
+    failure = {"line": line, "error": error_class.__name__, "message": message[:TEXT_CHARS_MAX]}
+    current.failures.append(failure)
 
 
 def pytest_addoption(parser):
@@ -76,7 +77,8 @@ def pytest_runtest_makereport(item, call):
         current = Record()
     elif report.failed:
         crash = getattr(report.longrepr, "reprcrash", None)
-        add_failure(failed_line(item, call), crash.message if crash else str(report.longrepr))
+        message = crash.message if crash else str(report.longrepr)
+        add_failure(failed_line(item, call), call.excinfo.type if call.excinfo else Exception, message)
     elif report.skipped:
         current.skipped = str(report.longrepr)
 

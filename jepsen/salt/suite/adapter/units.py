@@ -23,6 +23,11 @@ def render(text, context, opts):
     if not survives_json(context):
         pytest.skip("the template is given Python objects")
 
+    # The test passes plain dictionaries, whereas the context of a state holds ordered ones.
+    for name, value in context.items():
+        if isinstance(value, dict):
+            text = f"{{% set {name} = {name} | tojson | load_json %}}{text}"
+
     with tempfile.TemporaryDirectory() as directory:
         pathlib.Path(directory, "template").write_text(text)
         output = pathlib.Path(directory, "output")

@@ -185,7 +185,10 @@ fn add_data_filters(environment: &mut Environment<'_>) {
             if value.is_undefined() {
                 parse_content(format, &state.format(value)?)
             } else if value.as_str().is_some() || is_template {
-                parse_content(format, &value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+                parse_content(
+                    format,
+                    &value.as_str().map_or_else(|| value.to_string(), str::to_owned),
+                )
             } else {
                 Err(template_error(format!(
                     "the filter {name} parses a string, but got a value of type {}",
