@@ -17,6 +17,7 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/status.rs",
     "minion/states/src/run/engine.rs",
     // Temporary files that the minion has just created.
+    "minion/modules/src/file/patch.rs",
     "minion/modules/src/pip/requirements.rs",
     "minion/modules/src/pkg/install.rs",
     "minion/modules/src/pkg/repo/keys.rs",

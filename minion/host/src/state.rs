@@ -196,6 +196,29 @@ impl CheckOutcome {
         }
     }
 
+    /// Adds `warning` to the predicted and the real result. A state that needs no change reports no
+    /// warning.
+    pub fn with_warning(self, warning: &'static str) -> Self {
+        self.map_result(move |mut result| {
+            result.warnings.push(warning.into());
+            result
+        })
+    }
+
+    /// Passes the predicted and the real result of a change through `edit`.
+    pub fn map_result(self, edit: impl Fn(StateResult) -> StateResult + 'static) -> Self {
+        let wrap = |Change { predicted, apply, dry_run }| Change {
+            predicted: edit(predicted),
+            apply: Box::new(move |host: &HostMut| apply(host).map(edit)),
+            dry_run,
+        };
+        match self {
+            Self::InSync(comment) => Self::InSync(comment),
+            Self::NeedsChange(change) => Self::NeedsChange(wrap(change)),
+            Self::MayChange(change) => Self::MayChange(wrap(change)),
+        }
+    }
+
     /// Returns the state's result for `test=True`. This is the predicted result, unless a
     /// `MayChange` has a dry-run closure, which is then run to get the result.
     fn dry_run(self, host: &HostMut) -> Result<StateResult, FunctionError> {

@@ -3,6 +3,8 @@
 //! As in Salt, a file that is missing from the tree gives an empty result. The return code is 1, so
 //! that the job is shown as failed.
 
+use crate::file::absolute_path_arg;
+use crate::file::cache::{self, cache_path};
 use crate::file::clean::Patterns;
 use crate::host::{CACHE_DIR, Permissions, Source, cannot};
 use crate::source::{self, Algorithm, ContentSource};
@@ -12,7 +14,6 @@ use crate::{
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rustix::fs::OFlags;
-use saltern_wire::files::Environment;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::{self, Read, Write};
@@ -21,11 +22,16 @@ use std::path::{Path, PathBuf};
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("cp.cache_dir", cache_dir),
     Function::writes("cp.cache_file", cache_file),
+    Function::writes("cp.cache_files", cache_files),
+    Function::writes("cp.cache_local_file", cache_local_file),
+    Function::writes("cp.cache_master", cache_master),
     Function::writes("cp.get_dir", get_dir),
     Function::writes("cp.get_file", get_file),
+    Function::writes("cp.get_template", get_template),
     Function::writes("cp.get_url", get_url),
     Function::reads("cp.hash_file", hash_file),
     Function::reads("cp.is_cached", is_cached),
+    Function::reads("cp.list_minion", list_minion),
     Function::writes("cp.recv_chunked", recv_chunked),
 ];
 
@@ -37,13 +43,46 @@ fn get_file(host: &HostMut, args: &Args) -> FunctionResult {
 
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
     let dest = if is_dir { Path::new(&dest).join(source_file.file_name()) } else { dest.into() };
-    if let Some(dir) = dest.parent().filter(|dir| !host.is_dir(dir)) {
-        if !args.flag("makedirs", false)? {
-            return Err(cannot("write", &dest)("its directory does not exist; pass makedirs=True"));
-        }
-        host.create_dirs(dir)?;
-    }
+    ensure_parent(host, args, &dest)?;
     Ok(copy(host, &source_file, &dest)?.into())
+}
+
+/// Implements `cp.get_template`, which renders a file with the extra keyword arguments as variables.
+/// An empty `dest` puts the result into the cache.
+fn get_template(host: &HostMut, args: &Args) -> FunctionResult {
+    let url = args.required_text("path")?;
+    let args = args.clone().with_default("template", "jinja");
+    let Some(template) = find_source(host, &args, &url)? else { return not_found("") };
+    let rendered = template.render(host, args.keywords().clone())?;
+
+    let dest = if args.non_empty("dest").is_some() {
+        let dest = PathBuf::from(absolute_path_arg(host, &args, "dest")?);
+        host.check_parents(&dest)?;
+        ensure_parent(host, &args, &dest)?;
+
+        // As in Salt, only the owner can read the result, which may contain pillar values.
+        host.replace(
+            &dest,
+            &mut rendered.as_slice(),
+            Permissions::own().or(Permissions::mode(0o600)),
+        )?;
+        dest
+    } else {
+        let key = blake3::hash(format!("{} {url}", args.saltenv()).as_bytes());
+        let dest = PathBuf::from(format!("{CACHE_DIR}/rendered/{key}"));
+        cache::store(host, &dest, &mut rendered.as_slice())?;
+        dest
+    };
+    Ok(Value::from(dest.to_string_lossy()).into())
+}
+
+/// Creates the directory of `dest` if it is missing. Fails instead unless `makedirs` is set.
+fn ensure_parent(host: &HostMut, args: &Args, dest: &Path) -> Result<(), FunctionError> {
+    let Some(dir) = dest.parent().filter(|dir| !host.is_dir(dir)) else { return Ok(()) };
+    if !args.flag("makedirs", false)? {
+        return Err(cannot("write", dest)("its directory does not exist; pass makedirs=True"));
+    }
+    host.create_dirs(dir)
 }
 
 /// Implements `cp.get_url`. Copies the file to `dest` if that is set, and to the cache if `dest` is
@@ -82,6 +121,43 @@ fn cache_file(host: &HostMut, args: &Args) -> FunctionResult {
     let dest = cache_path(&url, args)?;
     host.create_cache_dir(dest.parent().unwrap_or(&dest))?;
     Ok(copy(host, &source_file, &dest)?.into())
+}
+
+/// Implements `cp.cache_files`. The return code is 1 if any of the files is missing.
+fn cache_files(host: &HostMut, args: &Args) -> FunctionResult {
+    let mut paths = Vec::new();
+    let mut retcode = 0;
+    for url in args.items("paths")? {
+        let cached = cache_file(host, &args.clone().with("path", url))?;
+        retcode = retcode.max(cached.retcode);
+        paths.push(cached.value);
+    }
+    Ok(FunctionOutput { value: paths.into(), retcode })
+}
+
+fn cache_local_file(host: &HostMut, args: &Args) -> FunctionResult {
+    let path = absolute_path_arg(host, args, "path")?;
+    let Some(mut file) = host.open(&path)? else { return not_found("") };
+    let dest = cache_path(&path, args)?;
+    cache::store(host, &dest, &mut file)?;
+    Ok(Value::from(dest.to_string_lossy()).into())
+}
+
+/// Implements `cp.cache_master`, which caches every file of an environment.
+fn cache_master(host: &HostMut, args: &Args) -> FunctionResult {
+    // An environment whose name is invalid has no files.
+    if cache::environment_dir(args.saltenv()).is_err() {
+        return not_found(json!([]));
+    }
+    cache_dir(host, &args.clone().with("path", "salt://"))
+}
+
+/// Implements `cp.list_minion`, which lists the cached files of an environment and of the host.
+fn list_minion(host: &Host, args: &Args) -> FunctionResult {
+    let mut entries = host.walk(cache::environment_dir(args.saltenv())?, usize::MAX)?;
+    entries.extend(host.walk(cache::local_files_dir(), usize::MAX)?);
+    let files = entries.iter().filter(|(_, metadata)| metadata.is_file());
+    Ok(Value::from_iter(files.map(|(path, _)| path.to_string_lossy())).into())
 }
 
 fn cache_dir(host: &HostMut, args: &Args) -> FunctionResult {
@@ -225,27 +301,6 @@ fn find_source(
     exists.then(|| ContentSource::new(url.into(), args)).transpose()
 }
 
-/// Returns the path at which `url` is cached. A source outside the state tree is named after the
-/// hash of its URL, because the URL may contain a password or `..`.
-fn cache_path(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
-    Ok(Path::new(CACHE_DIR).join(match Source::parse(url, args.saltenv())? {
-        Source::Tree { saltenv, path } => {
-            format!(
-                "files/{}/{path}",
-                Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?
-            )
-        }
-        Source::Local(_) | Source::Remote => {
-            let source_file = ContentSource::new(crate::host::without_password(url), args.clone())?;
-            format!(
-                "extrn_files/{}-{}",
-                &blake3::hash(url.as_bytes()).to_hex()[..32],
-                source_file.file_name()
-            )
-        }
-    }))
-}
-
 /// Splits a `salt://` URL into (environment, path). Fails for any other kind of source.
 fn parse_tree_url<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
     match Source::parse(url, args.saltenv())? {
@@ -276,7 +331,7 @@ fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, Functio
 }
 
 fn sha256(mut content: impl Read) -> io::Result<String> {
-    (Algorithm::named("sha256").ok_or(io::ErrorKind::Unsupported)?.digest)(&mut content)
+    (Algorithm::SHA256.digest)(&mut content)
 }
 
 /// Returns the result for a missing file: `value` with return code 1.

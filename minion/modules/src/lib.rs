@@ -107,6 +107,7 @@ const FUNCTIONS: &[&[Function]] = &[
     environ::FUNCTIONS,
     file::FUNCTIONS,
     file::QUERIES,
+    file::STEPS,
     git::FUNCTIONS,
     grains::FUNCTIONS,
     hosts::FUNCTIONS,

@@ -27,13 +27,15 @@ pub fn check_content(host: &Host, function: &str, args: &Args) -> Result<(), Fun
 
     // The content is dropped, because only the errors from building it matter.
     match function {
-        "file.managed" if is_from_tree("source") && is_set("template") => Content::from_source(
-            host,
-            args,
-            &ContentSource::choose(host, args)?,
-            &args.required_text("name")?,
-        )
-        .map(drop),
+        "file.managed" | "file.patch" if is_from_tree("source") && is_set("template") => {
+            Content::from_source(
+                host,
+                args,
+                &ContentSource::choose(host, args)?,
+                &args.required_text("name")?,
+            )
+            .map(drop)
+        }
         "file.managed"
             if is_set("contents_pillar") || (is_set("contents") && is_set("template")) =>
         {

@@ -15,11 +15,12 @@ fn other_serializer(query: &Query<'_>) -> Option<String> {
 
 fn other_deserializer(query: &Query<'_>) -> Option<String> {
     let serializer = query.text("serializer")?;
-    if !matches!(serializer.as_str(), "yaml" | "json") {
+    if !matches!(serializer.as_str(), "yaml" | "json" | "configparser") {
         return Some(format!("the serializer '{serializer}'"));
     }
 
-    let option = query.args.keywords().keys().next()?;
+    let is_supported = |name: &str| serializer == "configparser" && name == "defaults";
+    let option = query.args.keywords().keys().find(|name| !is_supported(name))?;
     Some(format!("the option '{option}' of slsutil.deserialize"))
 }
 

@@ -22,6 +22,13 @@ pub enum Encoding {
         /// Whether the high byte comes first.
         big_endian: bool,
     },
+    /// UTF-32.
+    Utf32 {
+        /// Whether the text starts with a byte order mark.
+        bom: bool,
+        /// Whether the high byte comes first.
+        big_endian: bool,
+    },
     /// An encoding in which each byte is its own code point, up to the given maximum: ASCII or
     /// Latin-1.
     SingleByte(u8),
@@ -40,6 +47,9 @@ impl Encoding {
             "utf16" => Self::Utf16 { bom: true, big_endian: false },
             "utf16le" => Self::Utf16 { bom: false, big_endian: false },
             "utf16be" => Self::Utf16 { bom: false, big_endian: true },
+            "utf32" => Self::Utf32 { bom: true, big_endian: false },
+            "utf32le" => Self::Utf32 { bom: false, big_endian: false },
+            "utf32be" => Self::Utf32 { bom: false, big_endian: true },
             "ascii" | "usascii" => Self::SingleByte(0x7f),
             "latin1" | "iso88591" => Self::SingleByte(0xff),
             _ => Self::Other(
@@ -61,6 +71,9 @@ impl Encoding {
                 strict(encoding_rs::UTF_16BE)?
             }
             Self::Utf16 { .. } => strict(encoding_rs::UTF_16LE)?,
+            Self::Utf32 { big_endian, .. } => {
+                decode_utf32(bytes, big_endian || bytes.starts_with(b"\0\0\xfe\xff"))?
+            }
             Self::SingleByte(last) => bytes
                 .iter()
                 .map(|byte| (*byte <= last).then_some(char::from(*byte)))
@@ -95,7 +108,12 @@ impl Encoding {
     }
 
     fn bom(self) -> &'static str {
-        if matches!(self, Self::Utf8 { bom: true } | Self::Utf16 { bom: true, .. }) {
+        if matches!(
+            self,
+            Self::Utf8 { bom: true }
+                | Self::Utf16 { bom: true, .. }
+                | Self::Utf32 { bom: true, .. }
+        ) {
             "\u{feff}"
         } else {
             ""
@@ -116,6 +134,10 @@ impl Encoding {
                 bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes))
             }
             Self::Utf16 { .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_le_bytes)),
+            Self::Utf32 { big_endian: true, .. } => {
+                bytes.extend(u32::from(character).to_be_bytes())
+            }
+            Self::Utf32 { .. } => bytes.extend(u32::from(character).to_le_bytes()),
             Self::SingleByte(last) => {
                 bytes.push(u8::try_from(character).ok().filter(|byte| *byte <= last)?)
             }
@@ -129,6 +151,12 @@ impl Encoding {
 
         Some(())
     }
+}
+
+/// Decodes UTF-32. Returns `None` if `bytes` is not a sequence of complete, valid code points.
+fn decode_utf32(bytes: &[u8], big_endian: bool) -> Option<String> {
+    let to_number = if big_endian { u32::from_be_bytes } else { u32::from_le_bytes };
+    bytes.chunks(4).map(|unit| char::from_u32(to_number(unit.try_into().ok()?))).collect()
 }
 
 /// Decodes UTF-8 losslessly. Each invalid byte becomes a code point from [`ESCAPE_BASE`] upwards.

@@ -24,6 +24,9 @@ const ALGORITHMS: [Algorithm; 6] = [
 ];
 
 impl Algorithm {
+    /// SHA-256, which Salt uses if nothing names an algorithm.
+    pub const SHA256: Self = ALGORITHMS[3];
+
     /// Returns the algorithm called `name`, ignoring case, or `None` if it is not supported.
     pub fn named(name: &str) -> Option<Self> {
         ALGORITHMS.into_iter().find(|algorithm| algorithm.name.eq_ignore_ascii_case(name))

@@ -4,6 +4,7 @@
 //! **Invariant.** A download is only used if it has the hash that the state specifies, or if the
 //! state explicitly opts out of verification.
 
+mod asymmetric;
 mod hash;
 
 pub use hash::{Algorithm, Checksum};
@@ -219,7 +220,9 @@ impl ContentSource {
 
     /// Returns whether the source exists. A remote source is downloaded to find out, and the
     /// download is saved for `fetch`.
-    fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
+    ///
+    /// Fails if the state tree cannot be read, or if a local path has an unsafe link.
+    pub fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
             Source::Local(path) => host.check_parents(path).map(|()| host.is_file(path))?,
@@ -230,7 +233,7 @@ impl ContentSource {
         })
     }
 
-    /// Verifies the file `signed` with `gpg`. The state argument called `argument` holds the URL of
+    /// Verifies the file `signed` with `gpg` or `openssl`. The state argument called `argument` holds the URL of
     /// a detached signature, or `True` for a signature inside the file. Does nothing if that
     /// argument is not set.
     fn check_signature(
@@ -241,10 +244,19 @@ impl ContentSource {
     ) -> Result<(), FunctionError> {
         let Some(signature) = self.args.non_empty(argument) else { return Ok(()) };
 
-        // Reject any other backend.
-        self.args.choice("sig_backend", &["gpg"])?;
-        let detached =
-            signature.as_str().map(|url| self.fetch_unverified(host, url)).transpose()?;
+        if self.args.choice("sig_backend", &["gpg", "asymmetric"])? == Some("asymmetric") {
+            if asymmetric::verify(host, &self.args, signed, argument)? {
+                return Ok(());
+            }
+            return Err(FunctionError::Failed(format!(
+                "The signature could not be verified: the {argument} of {} was not made with the \
+                 required keys",
+                without_password(&self.url)
+            )));
+        }
+
+        let url = if signature.is_boolean() { None } else { self.args.text(argument)? };
+        let detached = url.map(|url| self.fetch_unverified(host, &url)).transpose()?;
         let keyring = self
             .args
             .text("keyring")?

@@ -7,7 +7,7 @@
 //! While the archive is being unpacked, the record has the version "unfinished". If a full disk or
 //! a killed run leaves a partly written file, the next run sees that marker and unpacks again.
 
-use super::format::{ArchiveFormat, ArchiveMember, MemberKind, top_level};
+use super::format::{ArchiveFormat, ArchiveMember, MemberKind, reset_modes, top_level};
 use crate::file::{Ownership, absolute_path_arg};
 use crate::host::{CACHE_DIR, Permissions, cannot, without_password};
 use crate::source::ContentSource;
@@ -401,11 +401,7 @@ impl Extraction {
 
         // Without `extract_perms`, replace the modes from the zip file with the defaults.
         if self.format == ArchiveFormat::Zip && !args.flag("extract_perms", true)? {
-            for member in members {
-                let mode = if member.kind == MemberKind::Directory { 0o777 } else { 0o666 }
-                    & !host.umask();
-                host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
-            }
+            reset_modes(host, dir, members)?;
         }
 
         let wrong_owner = self.paths_with_wrong_owner(host, members)?;

@@ -1,5 +1,6 @@
 //! Lists and unpacks archives by running GNU `tar` or Info-ZIP's `unzip`.
 
+use crate::host::Permissions;
 use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -190,6 +191,21 @@ impl ArchiveMember {
             if self.kind == MemberKind::Directory { "/" } else { "" }
         )
     }
+}
+
+/// Gives the `members` that were unpacked into `dir` the default modes of new files and directories.
+///
+/// Fails if a mode cannot be set.
+pub(super) fn reset_modes<'a>(
+    host: &HostMut,
+    dir: &Path,
+    members: impl IntoIterator<Item = &'a ArchiveMember>,
+) -> Result<(), FunctionError> {
+    for member in members {
+        let mode = if member.kind == MemberKind::Directory { 0o777 } else { 0o666 } & !host.umask();
+        host.set_permissions_below(dir, &dir.join(&member.path), Permissions::mode(mode))?;
+    }
+    Ok(())
 }
 
 /// Returns the top-level files and directories of an archive, sorted. A directory is included even

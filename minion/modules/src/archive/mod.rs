@@ -9,20 +9,28 @@ mod format;
 
 use crate::args::check_options;
 use crate::file::absolute_path_arg;
-use crate::limit::{Limit, source_in_object_store};
+use crate::limit::{Limit, Query, other_template_engine, source_in_object_store};
+use crate::source::{self, ContentSource};
 use crate::{
-    Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut, Program,
-    StateFunction, parameters,
+    Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
+    HostMut, Program, ProgramOutput, StateFunction, parameters,
 };
 use format::{ArchiveFormat, ArchiveMember, MemberKind};
-use saltern_wire::Value;
 use saltern_wire::target::Glob;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// The features of Salt's `archive` module that are not built in.
-pub(super) const LIMITS: &[Limit] =
-    &[Limit::check(source_in_object_store).of_states(&["archive.extracted"])];
+pub(super) const LIMITS: &[Limit] = &[
+    Limit::check(source_in_object_store).of_states(&["archive.extracted"]),
+    Limit::check(rar_format).of_states(&["archive.extracted"]).of_functions(&["archive.list"]),
+    Limit::check(other_template_engine).of_functions(&["archive.*"]),
+    // Here, `options` is a command that decompresses the archive.
+    Limit::arguments(&["options"])
+        .of_functions(&["archive.list"])
+        .never_bridged("remove it, because tar detects the compression itself"),
+];
 
 pub(super) const STATES: &[StateFunction] = &[StateFunction {
     name: "archive.extracted",
@@ -41,18 +49,68 @@ pub(super) const STATES: &[StateFunction] = &[StateFunction {
 }];
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::writes("archive.cmd_unzip", unzip),
-    Function::writes("archive.cmd_zip", zip),
-    Function::writes("archive.gunzip", |host, args| gzip(host, args, "gunzip", "gzipfile")),
-    Function::writes("archive.gzip", |host, args| gzip(host, args, "gzip", "sourcefile")),
+    Function::writes("archive.cmd_unzip", |host, args| unzip(host, &rendered(host, args)?)),
+    Function::writes("archive.cmd_zip", |host, args| {
+        let args = rendered(host, args)?;
+        run_for_lines(host, &args, zip_command(host, &args)?)
+    }),
+    Function::writes("archive.gunzip", |host, args| {
+        gzip(host, &rendered(host, args)?, "gunzip", "gzipfile")
+    }),
+    Function::writes("archive.gzip", |host, args| {
+        gzip(host, &rendered(host, args)?, "gzip", "sourcefile")
+    }),
     Function::reads("archive.list", list),
-    Function::writes("archive.tar", tar),
-    Function::writes("archive.unzip", unzip),
-    Function::writes("archive.zip", zip),
+    Function::writes("archive.tar", |host, args| tar(host, &rendered(host, args)?)),
+    Function::writes("archive.unzip", |host, args| unzip(host, &rendered(host, args)?)),
+    Function::writes("archive.zip", |host, args| zip(host, &rendered(host, args)?)),
 ];
 
 /// The number of file names that are returned with `trim_output: True`, as in Salt.
 const TRIMMED_NAMES: usize = 100;
+
+/// The arguments that are rendered if the argument `template` is set.
+const TEMPLATE_ARGUMENTS: [&str; 9] = [
+    "cwd",
+    "dest",
+    "excludes",
+    "gzipfile",
+    "options",
+    "sourcefile",
+    "sources",
+    "tarfile",
+    "zip_file",
+];
+
+/// Returns the rar format if the call asks for it, by name or by the archive's extension.
+fn rar_format(query: &Query<'_>) -> Option<String> {
+    let argument = if query.function == "archive.list" { "name" } else { "source" };
+    let is_rar = match query.text("archive_format") {
+        Some(format) => format.eq_ignore_ascii_case("rar"),
+        None => {
+            let urls = query.args.list(argument).iter().filter_map(Value::as_str);
+            urls.filter_map(|url| url.split('?').next()).any(|path| path.ends_with(".rar"))
+        }
+    };
+    is_rar.then(|| "the archive format 'rar'".into())
+}
+
+/// Returns `args` with its paths and options rendered, if the argument `template` is set.
+fn rendered(host: &Host, args: &Args) -> Result<Args, FunctionError> {
+    let mut result = args.clone();
+    if args.non_empty("template").is_none() {
+        return Ok(result);
+    }
+
+    let render = |text: &String| source::render(host, args, text, None, Map::new());
+    for name in TEMPLATE_ARGUMENTS {
+        let Some(value) = args.get(name) else { continue };
+        let texts: Vec<String> = args.texts(name)?.iter().map(render).collect::<Result<_, _>>()?;
+        result =
+            result.with(name, if value.is_array() { json!(texts) } else { json!(texts.concat()) });
+    }
+    Ok(result)
+}
 
 /// Reads an argument that is either a list of names or one comma-separated string.
 fn comma_separated(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
@@ -97,20 +155,19 @@ fn expand_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError
     Ok(paths)
 }
 
-/// Runs `program` in the directory of the `cwd` argument, as the user of the `runas` argument, and
-/// returns its output.
-///
-/// Fails if the program exits with an error.
-fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, FunctionError> {
+/// Runs `program` in the directory of the `cwd` argument, as the user of the `runas` argument.
+fn run(host: &HostMut, args: &Args, program: Program) -> Result<ProgramOutput, FunctionError> {
     let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
-    host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()
+    host.run(&program.cwd(cwd).runas(args.text("runas")?))
 }
 
-/// Runs `program` and returns its combined stdout and stderr as a list of lines.
+/// Runs `program` and returns its combined stdout and stderr as a list of lines. As in Salt, the
+/// program's exit code is the return code.
 fn run_for_lines(host: &HostMut, args: &Args, program: Program) -> FunctionResult {
     let program =
         Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
-    Ok(Value::from_iter(run(host, args, program)?.lines()).into())
+    let output = run(host, args, program)?;
+    Ok(FunctionOutput { value: output.stdout.lines().collect(), retcode: output.retcode })
 }
 
 /// Implements `archive.tar`, which runs `tar` with the caller's options if all of them are allowed.
@@ -180,7 +237,7 @@ fn members_to_extract(
         .path_arg("--file=", tarfile, Access::Open)
         .args(format::tar_options(args, "xvf")?)
         .args(["--list", "--quoting-style=c", "--show-transformed-names"]);
-    Ok(run(host, args, list)?.lines().map(format::parse_quoted_path).collect())
+    Ok(run(host, args, list)?.checked()?.lines().map(format::parse_quoted_path).collect())
 }
 
 /// Implements `archive.gzip` and `archive.gunzip`. Runs `program` on the file that the argument
@@ -201,15 +258,32 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> FunctionR
     )
 }
 
-/// Implements `archive.zip` and `archive.cmd_zip`, which add `sources` recursively to `zip_file`.
+/// Implements `archive.zip`, which replaces `zip_file` with an archive of `sources`, and returns the
+/// names of its members.
 fn zip(host: &HostMut, args: &Args) -> FunctionResult {
+    let zip = zip_command(host, args)?.env("LC_CTYPE", "C.UTF-8");
+
+    // zip would add to an existing archive.
+    let archive = absolute_path_arg(host, args, "zip_file")?;
+    let remove = Program::new("rm").arg("-f").uses([&archive], Access::ByName);
+    run(host, args, remove.path_arg("", &archive, Access::Entry))?.checked()?;
+
+    // zip prints a line such as `  adding: NAME (deflated 12%)` for each member.
+    let output = run(host, args, zip)?.checked()?;
+    let added =
+        output.lines().filter_map(|line| line.strip_prefix("  adding: ")?.rsplit_once(" ("));
+    Ok(Value::from_iter(added.map(|(name, _)| name)).into())
+}
+
+/// Builds the `zip` command that adds `sources` recursively to `zip_file`.
+fn zip_command(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let archive = absolute_path_arg(host, args, "zip_file")?;
     let sources = expand_sources(host, args)?;
 
     // zip adds an extension to a name that has none, and follows every link among its sources.
     let zip = Program::new("zip").uses([archive.clone(), format!("{archive}.zip")], Access::ByName);
     let zip = zip.arg("-r").path_arg("", &archive, Access::Entry).uses(&sources, Access::Tree);
-    run_for_lines(host, args, zip.arg("--").args(sources))
+    Ok(zip.arg("--").args(sources))
 }
 
 /// Implements `archive.unzip` and `archive.cmd_unzip`. Unpacks `zip_file` into `dest` and returns
@@ -237,6 +311,11 @@ fn unzip(host: &HostMut, args: &Args) -> FunctionResult {
     let mkdir = Program::new("mkdir").arg("-p").path_arg("", host.path(&dir), Access::ByName);
     host.run(&mkdir.runas(args.text("runas")?))?.checked()?;
     ArchiveFormat::Zip.unpack(host, args, archive.path(), &members, dir.as_ref())?;
+    if !args.flag("extract_perms", true)? {
+        let is_extracted =
+            |member: &&ArchiveMember| !excluded.iter().any(|glob| glob.matches(&member.name()));
+        format::reset_modes(host, dir.as_ref(), members.iter().filter(is_extracted))?;
+    }
     Ok(names.into())
 }
 
@@ -249,11 +328,10 @@ fn list(host: &Host, args: &Args) -> FunctionResult {
 
     // Detect the format from the name, without the query string of a URL.
     let format = ArchiveFormat::detect(args, name.split('?').next().unwrap_or(&name))?;
-    let mut members = format.parse_members(&format.list(
-        host,
-        args,
-        host.fetch(&name, args.saltenv())?.path(),
-    )?)?;
+    let skips_verification = args.non_empty("source_hash").is_none();
+    let origin = ContentSource::new(name, args.clone().with("skip_verify", skips_verification))?;
+    let mut members =
+        format.parse_members(&format.list(host, args, origin.fetch(host)?.path())?)?;
 
     // Remove the leading path components, and drop the members that have no name left.
     let stripped = args.integer("strip_components")?.unwrap_or(0);

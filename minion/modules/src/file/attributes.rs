@@ -17,6 +17,10 @@ const FLAGS: &str = "aAcCdDFijmPsStTux";
 /// The name of the extended attribute that holds a file's SELinux label.
 const SELINUX_XATTR: &str = "security.selinux";
 
+/// The warning of a state that has changed a file's SELinux label.
+pub(super) const POLICY_WARNING: &str = "Only the file was labelled, so restorecon would undo the change. Add a rule to the policy \
+     with `semanage fcontext`";
+
 /// Returns the `chattr` flags in the `attrs` argument, or `None` if the argument is absent. The
 /// flag `e` is ignored, because the file system manages it.
 ///
@@ -39,6 +43,21 @@ fn current_flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionErr
     Ok(line.chars().take_while(|flag| *flag != ' ').filter(|flag| FLAGS.contains(*flag)).collect())
 }
 
+/// Returns the SELinux label of `path`, without following a symbolic link.
+///
+/// Fails if the file does not exist or has no label.
+pub(super) fn label(host: &Host, path: &Path) -> Result<String, FunctionError> {
+    let mut label = [0u8; 4096];
+    let len = host
+        .resolver()
+        .locate(path, LastLink::Keep)
+        .and_then(|location| {
+            Ok(rustix::fs::lgetxattr(location.pinned_path(), SELINUX_XATTR, &mut label[..])?)
+        })
+        .map_err(cannot("read the SELinux label of", path))?;
+    Ok(String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned())
+}
+
 /// Returns the current and the desired SELinux label of `path`. Returns `None` if they are equal or
 /// the state has no `selinux` argument.
 fn label_change(
@@ -51,15 +70,7 @@ fn label_change(
         return Ok(None);
     }
 
-    let mut label = [0u8; 4096];
-    let len = host
-        .resolver()
-        .locate(path, LastLink::Keep)
-        .and_then(|location| {
-            Ok(rustix::fs::lgetxattr(location.pinned_path(), SELINUX_XATTR, &mut label[..])?)
-        })
-        .map_err(cannot("read the SELinux label of", path))?;
-    let old = String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned();
+    let old = label(host, path)?;
 
     // A label is `user:role:type:range`. Keep the parts that the state does not specify.
     let parts = ["seuser", "serole", "setype", "serange"].into_iter().zip(old.splitn(4, ':'));

@@ -87,7 +87,7 @@ impl Content {
         Ok(Some(Self::Bytes(text::encode(args, &text)?)))
     }
 
-    /// Returns the data in `dataset` or `dataset_pillar`, serialized as YAML or JSON.
+    /// Returns the data in `dataset` or `dataset_pillar`, serialized as YAML, JSON or INI.
     ///
     /// With `merge_if_exists`, the data is first merged into that of the existing file `name`.
     /// Returns `None` if the merge changes nothing.
@@ -101,7 +101,7 @@ impl Content {
         // Reject conflicting arguments. `formatter` is an older name of `serializer`.
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
-        let format = args.choice(argument, &["yaml", "json"])?.unwrap_or("yaml");
+        let format = args.choice(argument, &["yaml", "json", "configparser"])?.unwrap_or("yaml");
 
         let mut data = match args.non_empty_text("dataset_pillar")? {
             Some(key) => require_value("Pillar", &key, host.tree().pillar(&key, ":")?)?,
@@ -128,6 +128,7 @@ impl Content {
         let is_encoded = args.get("encoding").is_some();
         let defaults = match format {
             "json" => json!({"indent": 2, "sort_keys": true, "ensure_ascii": false}),
+            "configparser" => json!({}),
             _ => json!({"default_flow_style": false, "allow_unicode": is_encoded}),
         };
         let mut options = defaults.as_object().cloned().unwrap_or_default();

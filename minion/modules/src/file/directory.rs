@@ -194,15 +194,26 @@ fn apply_fixes(host: &HostMut, dir: &Path, fixes: &[OwnershipFix]) -> Result<(),
 /// neither is set.
 fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> CheckResult {
     let mut changes = json!({&name: {"directory": "new"}});
+    let mut predicted = predicted_result(changes.clone());
     let mut backup = None;
     let existing_kind =
         host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
     if let Some(kind) = existing_kind {
         backup = paths::backup_path(host, &args, &name)?;
         match &backup {
-            Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
+            Some(backup) => {
+                let shown = backup.display();
+                predicted.comment =
+                    format!("{name} would be backed up and replaced with a new directory");
+                predicted.changes["backup"] = format!("{name} would be renamed to {shown}").into();
+                if host.symlink_metadata(backup)?.is_some() {
+                    predicted.changes["forced"] =
+                        format!("Existing file at backup path {shown} would be removed").into();
+                }
+            }
             None if args.flag("force", false)? => {
-                changes["forced"] = format!("{kind} was forcibly replaced").into()
+                predicted.changes["forced"] = format!("{kind} would be forcibly replaced").into();
+                changes["forced"] = format!("{kind} was forcibly replaced").into();
             }
             None => {
                 return Err(FunctionError::Failed(format!(
@@ -213,7 +224,7 @@ fn plan_creation(host: &Host, args: Args, name: String, owner: Ownership) -> Che
         }
     }
 
-    CheckOutcome::needs_change(predicted_result(changes.clone()), move |host| {
+    CheckOutcome::needs_change(predicted, move |host| {
         let path = Path::new(&name);
         let permissions = owner.permissions(host)?;
 

@@ -3,11 +3,12 @@
 
 use super::queries::{self, not_found, return_value};
 use super::{
-    Ownership, TextFile, absolute_path_arg, block, lines, ownership, paths, replace, symlink,
+    Ownership, TextFile, absolute_path_arg, block, line, lines, ownership, patch, paths, prune,
+    replace, symlink,
 };
 use crate::host::{Permissions, cannot};
-use crate::paths::{LastLink, ResolvedPath};
-use crate::{Args, CheckFn, Function, FunctionError, FunctionResult, HostMut};
+use crate::paths::LastLink;
+use crate::{Args, CheckFn, Function, FunctionError, FunctionOutput, FunctionResult, HostMut};
 use rustix::fs::OFlags;
 use saltern_wire::Value;
 use serde_json::json;
@@ -18,13 +19,16 @@ use std::path::{Path, PathBuf};
 pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("file.append", append),
     Function::writes("file.blockreplace", |host, args| {
-        edit_with_state(host, &args.clone().with_default("append_newline", false), block::check)
+        // An explicit `None` adds a line break only if the content lacks one.
+        let default = (!args.was_passed("append_newline")).then_some(false);
+        edit_with_state(host, &args.clone().with_default("append_newline", default), block::check)
     }),
     Function::writes("file.chgrp", |host, args| chown(host, args, true)),
     Function::writes("file.chown", |host, args| chown(host, args, true)),
     Function::writes("file.comment", |host, args| edit_with_state(host, args, lines::comment)),
     Function::writes("file.copy", copy),
     Function::writes("file.lchown", |host, args| chown(host, args, false)),
+    Function::writes("file.line", edit_line),
     Function::writes("file.link", |host, args| {
         let source = absolute_path_arg(host, args, "src")?;
         host.change_at(
@@ -46,6 +50,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
         mkdir(host, args, absolute_path_arg(host, args, "dir_path")?.as_ref())
     }),
     Function::writes("file.move", move_path),
+    Function::writes("file.patch", patch::run),
     Function::writes("file.prepend", |host, args| {
         let path = absolute_path_arg(host, args, "path")?;
         let (text, count) = given_lines(args)?;
@@ -72,14 +77,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
             edit_with_state(host, args, replace::check)
         }
     }),
-    Function::writes("file.rmdir", |host, args| {
-        host.change_at(
-            "remove",
-            absolute_path_arg(host, args, "path")?.as_ref(),
-            ResolvedPath::remove_directory,
-        )
-        .and(return_value(true))
-    }),
+    Function::writes("file.rmdir", prune::rmdir),
     Function::writes("file.set_mode", |host, args| {
         let mode = ownership::mode(args, "mode")?;
         host.set_permissions(
@@ -167,13 +165,42 @@ fn edit_with_state(host: &HostMut, args: &Args, check: CheckFn) -> FunctionResul
     }
 }
 
+/// Implements `file.line`. Returns the diff, or whether the file changed if there is no diff to
+/// show.
+fn edit_line(host: &HostMut, args: &Args) -> FunctionResult {
+    let args = args.clone().with("ignore_if_missing", args.flag("quiet", false)?);
+    let output = edit_with_state(host, &args, line::check)?;
+    if output.value == "" { return_value(false) } else { Ok(output) }
+}
+
 /// Sets the owner and group of the file in the `path` argument. If that is a symlink,
 /// `follow_symlinks` selects whether its target or the link itself is changed.
+///
+/// As in Salt, an unknown user or group or a missing file gives a message as the return value. The
+/// return code is then 1.
 fn chown(host: &HostMut, args: &Args, follow_symlinks: bool) -> FunctionResult {
-    let path = absolute_path_arg(host, args, "path")?;
-    let path = if follow_symlinks { host.follow(path)? } else { path.into() };
-    host.set_permissions(&path, Ownership::read(args)?.permissions(host)?)
-        .and(return_value(Value::Null))
+    let name = absolute_path_arg(host, args, "path")?;
+    let owner = Ownership::read(args)?;
+
+    // The owner of a link that leads nowhere is changed itself.
+    let follows = follow_symlinks && host.metadata(&name)?.is_some();
+    let path = if follows { host.follow(name)? } else { name.into() };
+
+    let problems = [
+        (owner.user.as_ref().is_some_and(|user| host.uid(user).is_none()), "User does not exist\n"),
+        (
+            owner.group.as_ref().is_some_and(|group| host.gid(group).is_none()),
+            "Group does not exist\n",
+        ),
+        (host.symlink_metadata(&path)?.is_none(), "File not found"),
+    ];
+    let message: String =
+        problems.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text).collect();
+    if !message.is_empty() {
+        return Ok(FunctionOutput { value: message.into(), retcode: 1 });
+    }
+
+    host.set_permissions(&path, owner.permissions(host)?).and(return_value(Value::Null))
 }
 
 /// Creates the directory `path` and its missing parents, with the `user`, `group` and `mode`

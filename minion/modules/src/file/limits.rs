@@ -6,26 +6,81 @@ use saltern_wire::Map;
 use serde_json::json;
 
 pub(crate) const LIMITS: &[Limit] = &[
-    Limit::check(other_template_engine).of_states(&["file.*"]),
-    Limit::check(source_in_object_store).of_states(&["file.*"]),
+    Limit::check(other_template_engine).of_states(&["file.*"]).of_functions(&[
+        "cp.get_dir",
+        "cp.get_file",
+        "cp.get_template",
+        "file.check_managed_changes",
+        "file.get_managed",
+    ]),
+    Limit::check(source_in_object_store).of_states(&["file.*"]).of_functions(&[
+        "file.check_file_meta",
+        "file.check_managed_changes",
+        "file.get_managed",
+        "file.get_source_sum",
+        "file.manage_file",
+        "file.source_list",
+    ]),
+    Limit::check(path_in_object_store).of_states(&["file.cached", "file.not_cached"]).of_functions(
+        &["archive.list", "cp.cache_file", "cp.get_file", "cp.get_template", "cp.get_url"],
+    ),
+    Limit::check(other_signature_backend).of_states(&[
+        "archive.extracted",
+        "file.cached",
+        "file.managed",
+    ]),
+    Limit::arguments(&["beacon"])
+        .of_states(&["file.directory", "file.managed"])
+        .never_bridged("remove it, because this minion runs no beacons"),
     Limit::check(other_serializer).of_states(&["file.serialize"]),
 ];
 
 /// The options that the built-in YAML serializer obeys.
-const YAML_OPTIONS: [&str; 6] =
-    ["default_flow_style", "sort_keys", "allow_unicode", "explicit_start", "indent", "width"];
+const YAML_OPTIONS: [&str; 7] = [
+    "default_flow_style",
+    "default_style",
+    "sort_keys",
+    "allow_unicode",
+    "explicit_start",
+    "indent",
+    "width",
+];
 
 /// The options that the built-in JSON serializer obeys.
 const JSON_OPTIONS: [&str; 3] = ["sort_keys", "ensure_ascii", "indent"];
 
+/// Returns the kind of object store, such as S3, that the argument `path` or `name` refers to.
+fn path_in_object_store(query: &Query<'_>) -> Option<String> {
+    let url = query.text("path").or_else(|| query.text("name"))?;
+    let scheme = ["s3://", "swift://"].into_iter().find(|scheme| url.starts_with(scheme))?;
+    Some(format!("a source in {scheme}"))
+}
+
+/// Returns the module that the argument `sig_backend` names, if it is not built in.
+fn other_signature_backend(query: &Query<'_>) -> Option<String> {
+    let backend = query.text("sig_backend").filter(|name| name != "gpg" && name != "asymmetric")?;
+    Some(format!("the signature backend '{backend}'"))
+}
+
 /// Returns the serializer of `file.serialize`, or its first option, if it is not built in.
 fn other_serializer(query: &Query<'_>) -> Option<String> {
     let serializer = query.text("serializer").or_else(|| query.text("formatter"));
+    let serializer = serializer.unwrap_or_else(|| "yaml".into()).to_lowercase();
     let mut options = query.args.mapping("serializer_opts").unwrap_or_default();
 
     // The state indents JSON unless it is told otherwise.
-    options.entry("indent").or_insert(2.into());
-    unsupported_serialization(&serializer.unwrap_or_else(|| "yaml".into()).to_lowercase(), &options)
+    if serializer == "json" {
+        options.entry("indent").or_insert(2.into());
+    }
+
+    let merges = query.args.non_empty("merge_if_exists").is_some();
+    let parsing = query.args.mapping("deserializer_opts").ok().filter(|_| merges);
+    let parsing = parsing.unwrap_or_default();
+    let is_supported = |name: &str| serializer == "configparser" && name == "defaults";
+    unsupported_serialization(&serializer, &options).or_else(|| {
+        let option = parsing.keys().find(|name| !is_supported(name))?;
+        Some(format!("the option '{option}' of the deserializer '{serializer}'"))
+    })
 }
 
 /// Returns `serializer`, or the first of its `options`, if it is not built in.
@@ -33,6 +88,7 @@ pub(crate) fn unsupported_serialization(serializer: &str, options: &Map) -> Opti
     let supported: &[&str] = match serializer {
         "yaml" => &YAML_OPTIONS,
         "json" => &JSON_OPTIONS,
+        "configparser" => &["defaults"],
         other => return Some(format!("the serializer '{other}'")),
     };
 

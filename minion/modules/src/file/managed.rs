@@ -30,6 +30,16 @@ struct ManagedFile {
 /// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
 /// comparison.
 pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
+    let outcome = check_file(host, args)?;
+    Ok(if args.keywords().contains_key("file_mode") && !args.was_passed("mode") {
+        outcome.with_warning("file.managed has no argument file_mode. Use mode instead")
+    } else {
+        outcome
+    })
+}
+
+/// Compares the file with the content that the arguments of `file.managed` describe.
+fn check_file(host: &Host, args: &Args) -> CheckResult {
     args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
     let has_source = args.non_empty("source").is_some();
     let keeps_mode =
@@ -85,14 +95,8 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
         );
     }
 
-    if keeps_mode && !origin.is_remote() {
-        // `mode: keep` copies the mode of the source.
-        let source = origin
-            .fetch(host)?
-            .open()?
-            .metadata()
-            .map_err(cannot("read the mode of", &origin.url))?;
-        file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
+    if keeps_mode {
+        file.ownership.mode = source_mode(host, &origin)?;
     }
 
     // A file that already has the expected checksum does not need its source.
@@ -115,7 +119,37 @@ pub(super) fn serialize(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::in_sync(comment);
     }
     let content = Content::serialized(host, args, &file.name)?;
+    let outcome = file.compare(host, content)?;
+
+    if args.non_empty("deserializer_opts").is_some() && !args.flag("merge_if_exists", false)? {
+        return Ok(outcome.with_warning(
+            "The 'deserializer_opts' option is ignored unless merge_if_exists is set to True.",
+        ));
+    }
+    Ok(outcome)
+}
+
+/// Compares the file `name` with `content`, and with the owner, mode and attributes in `args`. If
+/// `content` is `None`, any content is accepted.
+pub(super) fn check_content(host: &Host, args: &Args, content: Option<Content>) -> CheckResult {
+    let file = ManagedFile::find(host, args, ownership::mode(args, "mode")?)?;
+    if let Some(comment) = file.skip_reason(host)? {
+        return CheckOutcome::in_sync(comment);
+    }
     file.compare(host, content)
+}
+
+/// Returns the mode that `mode: keep` copies from `origin`, or `None` for a download.
+pub(super) fn source_mode(
+    host: &Host,
+    origin: &ContentSource,
+) -> Result<Option<u32>, FunctionError> {
+    if origin.is_remote() {
+        return Ok(None);
+    }
+    let source = origin.fetch(host)?.open()?.metadata();
+    let source = source.map_err(cannot("read the mode of", &origin.url))?;
+    Ok(origin.mode(host)?.or(Permissions::of(&source).mode))
 }
 
 impl ManagedFile {
@@ -192,8 +226,10 @@ impl ManagedFile {
         // `ignore_*` arguments cover, states that watch this one are not triggered.
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
+        let warning = changes.contains_key("selinux").then(|| attributes::POLICY_WARNING.into());
         let report = StateResult {
             skip_req,
+            warnings: Vec::from_iter(warning),
             ..StateResult::new(format!("File {name} updated"), changes.clone())
         };
         CheckOutcome::needs_change(
@@ -209,9 +245,7 @@ impl ManagedFile {
         old: &[u8],
         new: &[u8],
     ) -> Result<String, FunctionError> {
-        if self.args.non_empty("template").is_some()
-            && host.tree().option("obfuscate_templates")?.is_some()
-        {
+        if host.tree().option("obfuscate_templates")?.is_some() {
             return Ok("<Obfuscated Template>".into());
         }
         Ok(diff::describe_change(&self.args, old, new)?)
@@ -353,13 +387,16 @@ impl ManagedFile {
         Ok(())
     }
 
-    /// If `backup` is `minion` or `both`, copies the existing file into the minion's cache. The
-    /// copy is named after the file's path and the current time.
+    /// If `backup`, or else the setting `backup_mode`, is `minion` or `both`, copies the existing
+    /// file into the minion's cache. The copy is named after the file's path and the current time.
     fn back_up(&self, host: &HostMut) -> Result<(), FunctionError> {
-        let is_requested = self
-            .args
-            .get("backup")
-            .is_some_and(|location| location == "minion" || location == "both");
+        let location = match self.args.non_empty("backup") {
+            Some(location) => Some(location.clone()),
+            None if self.metadata.is_some() => host.tree().option("backup_mode")?,
+            None => None,
+        };
+        let is_requested =
+            location.is_some_and(|location| location == "minion" || location == "both");
         let Some(metadata) =
             self.metadata.as_ref().filter(|metadata| is_requested && metadata.is_file())
         else {

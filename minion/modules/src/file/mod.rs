@@ -10,6 +10,7 @@
 mod accumulated;
 mod attributes;
 mod block;
+pub(crate) mod cache;
 pub(crate) mod clean;
 pub(crate) mod content;
 mod decode;
@@ -18,18 +19,25 @@ mod directory;
 mod filters;
 mod find;
 mod functions;
+mod hardlink;
 mod keyvalue;
 pub(crate) mod limits;
 mod line;
 mod lines;
 mod managed;
+mod node;
 mod ownership;
+mod patch;
 mod paths;
+mod prune;
 mod queries;
 pub(crate) mod recurse;
 mod replace;
+mod retention;
+mod steps;
 mod symlink;
 pub(crate) mod text;
+mod tidied;
 
 pub(crate) use diff::describe_change;
 pub(crate) use filters::FILTERS;
@@ -37,6 +45,7 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use limits::LIMITS;
 pub(crate) use ownership::Ownership;
 pub(crate) use queries::QUERIES;
+pub(crate) use steps::STEPS;
 pub(crate) use text::TextFile;
 
 use crate::{
@@ -72,6 +81,15 @@ pub(super) const STATES: &[StateFunction] = &[
         block::check,
     ),
     StateFunction::new(
+        "file.cached",
+        parameters!(
+            "name, source_hash='', source_hash_name=None, skip_verify=False, saltenv='base', \
+             use_etag=False, source_hash_sig=None, signed_by_any=None, signed_by_all=None, \
+             keyring=None, gnupghome=None, sig_backend='gpg'"
+        ),
+        cache::cached,
+    ),
+    StateFunction::new(
         "file.comment",
         parameters!("name, regex, char='#', backup='.bak', ignore_missing=False"),
         lines::comment,
@@ -101,6 +119,14 @@ pub(super) const STATES: &[StateFunction] = &[
         directory::check,
     ),
     StateFunction::new("file.exists", parameters!("name, **kwargs"), paths::exists),
+    StateFunction::new(
+        "file.hardlink",
+        parameters!(
+            "name, target, force=False, makedirs=False, user=None, group=None, dir_mode=None, \
+             **kwargs"
+        ),
+        hardlink::check,
+    ),
     StateFunction::new(
         "file.keyvalue",
         parameters!(
@@ -140,6 +166,21 @@ pub(super) const STATES: &[StateFunction] = &[
     ),
     StateFunction::new("file.missing", parameters!("name, **kwargs"), paths::missing),
     StateFunction::new(
+        "file.mknod",
+        parameters!("name, ntype, major=0, minor=0, user=None, group=None, mode='0600'"),
+        node::check,
+    ),
+    StateFunction::new("file.not_cached", parameters!("name, saltenv='base'"), cache::not_cached),
+    StateFunction::new(
+        "file.patch",
+        parameters!(
+            "name, source=None, source_hash=None, source_hash_name=None, skip_verify=False, \
+             template=None, context=None, defaults=None, options='', reject_file=None, \
+             strip=None, saltenv=None, **kwargs"
+        ),
+        patch::check,
+    ),
+    StateFunction::new(
         "file.prepend",
         parameters!(
             "name, text=None, makedirs=False, source=None, source_hash=None, template='jinja', \
@@ -147,6 +188,11 @@ pub(super) const STATES: &[StateFunction] = &[
              show_changes=True"
         ),
         lines::prepend,
+    ),
+    StateFunction::new(
+        "file.pruned",
+        parameters!("name, recurse=False, ignore_errors=False, older_than=None"),
+        prune::check,
     ),
     StateFunction::new(
         "file.recurse",
@@ -173,6 +219,11 @@ pub(super) const STATES: &[StateFunction] = &[
         replace::check,
     ),
     StateFunction::new(
+        "file.retention_schedule",
+        parameters!("name, retain, strptime_format=None, timezone=None"),
+        retention::check,
+    ),
+    StateFunction::new(
         "file.serialize",
         parameters!(
             "name, dataset=None, dataset_pillar=None, user=None, group=None, mode=None, backup='', \
@@ -190,6 +241,15 @@ pub(super) const STATES: &[StateFunction] = &[
              inherit_user_and_group=False, follow_symlinks=True, **kwargs"
         ),
         symlink::check,
+    ),
+    StateFunction::new(
+        "file.tidied",
+        parameters!(
+            "name, age=0, matches=None, rmdirs=False, size=0, exclude=None, \
+             full_path_match=False, followlinks=False, time_comparison='atime', \
+             age_size_logical_operator='OR', age_size_only=None, rmlinks=True, **kwargs"
+        ),
+        tidied::check,
     ),
     StateFunction::new(
         "file.touch",

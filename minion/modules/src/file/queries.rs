@@ -1,13 +1,13 @@
 //! The read-only `file.*` execution functions. They inspect files or manipulate path strings.
 
-use super::{TextFile, expand_home, find, paths, replace};
+use super::{TextFile, attributes, expand_home, find, paths, replace};
 use crate::host::cannot;
 use crate::paths::LastLink;
 use crate::python::Regex;
 use crate::source::{Algorithm, Checksum};
 use crate::{
     Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
-    Program,
+    Program, ProgramOutput,
 };
 use saltern_wire::Value;
 use serde_json::json;
@@ -41,7 +41,14 @@ pub(crate) const QUERIES: &[Function] = &[
     Function::reads("file.get_group", |host, args| stats_field(host, args, "group")),
     Function::reads("file.get_hash", |host, args| return_value(hash(host, args, "form")?)),
     Function::reads("file.get_mode", |host, args| stats_field(host, args, "mode")),
-    Function::reads("file.get_sum", |host, args| return_value(hash(host, args, "form")?)),
+    Function::reads("file.get_selinux_context", get_selinux_context),
+    Function::reads("file.get_sum", |host, args| {
+        if host.metadata(path_arg(host, args)?)?.is_some_and(|metadata| metadata.is_file()) {
+            return_value(hash(host, args, "form")?)
+        } else {
+            Ok(FunctionOutput { value: "File not found".into(), retcode: 1 })
+        }
+    }),
     Function::reads("file.get_uid", |host, args| stats_field(host, args, "uid")),
     Function::reads("file.get_user", |host, args| stats_field(host, args, "user")),
     Function::reads("file.gid_to_group", |host, args| {
@@ -180,6 +187,19 @@ pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, F
     (algorithm.digest)(&mut host.open_existing(&path)?).map_err(cannot("read", path))
 }
 
+/// Implements `file.get_selinux_context`. As in Salt, a file without a label gives a message as the
+/// return value. The return code is then 1.
+fn get_selinux_context(host: &Host, args: &Args) -> FunctionResult {
+    let path = path_arg(host, args)?;
+    attributes::label(host, path.as_ref()).map_or_else(
+        |_| {
+            let message = format!("No selinux context information is available for {path}");
+            Ok(FunctionOutput { value: message.into(), retcode: 1 })
+        },
+        return_value,
+    )
+}
+
 fn check_hash(host: &Host, args: &Args) -> FunctionResult {
     let path = path_arg(host, args)?;
     let given = args.required_text("file_hash")?;
@@ -273,9 +293,13 @@ fn grep(host: &Host, args: &Args) -> FunctionResult {
     )?;
 
     let path = path_arg(host, args)?;
-    let paths = Some(host.glob(&path)?)
-        .filter(|paths| !paths.is_empty())
-        .ok_or_else(|| not_found(&path))?;
+    let paths = host.glob(&path)?;
+    if paths.is_empty() {
+        // Salt runs grep even so, and returns its complaint.
+        let stderr = format!("grep: {path}: No such file or directory");
+        let output = ProgramOutput { retcode: 2, stderr, ..ProgramOutput::default() };
+        return Ok(FunctionOutput { value: output.to_value(), retcode: output.retcode });
+    }
 
     let grep = Program::new("grep")
         .args(options)

@@ -21,7 +21,8 @@ use std::collections::HashMap;
 /// the document has been written.
 const WIDE_CHAR_PLACEHOLDER: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
 
-/// The names of the serializers that [`serialize`] supports.
+/// The names of the serializers that can write any value. [`serialize`] also supports `configparser`,
+/// which writes only sections of options.
 pub const SERIALIZERS: [&str; 2] = ["yaml", "json"];
 
 /// The options for writing YAML. The defaults are those of PyYAML.
@@ -43,6 +44,8 @@ pub struct YamlStyle {
     pub unicode: bool,
     /// Whether the document begins with `---`.
     pub explicit_start: bool,
+    /// The style of all scalars. `Any` chooses the plainest style that fits each one.
+    pub scalar_style: ScalarStyle,
 }
 
 impl Default for YamlStyle {
@@ -55,6 +58,7 @@ impl Default for YamlStyle {
             width: 80,
             unicode: true,
             explicit_start: false,
+            scalar_style: ScalarStyle::Any,
         }
     }
 }
@@ -72,6 +76,15 @@ impl YamlStyle {
                 "sort_keys" => style.sort_keys = value == true,
                 "allow_unicode" => style.unicode = value == true,
                 "explicit_start" => style.explicit_start = value == true,
+                "default_style" => {
+                    style.scalar_style = match value.as_str() {
+                        Some("'") => ScalarStyle::SingleQuoted,
+                        Some("\"") => ScalarStyle::DoubleQuoted,
+                        Some("|") => ScalarStyle::Literal,
+                        Some(">") => ScalarStyle::Folded,
+                        _ => ScalarStyle::Any,
+                    }
+                }
                 "indent" => style.indent = number.unwrap_or(style.indent),
                 "width" => style.width = number.unwrap_or(style.width),
                 _ => {
@@ -86,8 +99,8 @@ impl YamlStyle {
     }
 }
 
-/// Serializes `value` as Salt's serializer `yaml` or `json` does with these `options`. The text has
-/// no final line break.
+/// Serializes `value` as Salt's serializer `yaml`, `json` or `configparser` does with these
+/// `options`. YAML and JSON have no final line break.
 ///
 /// Fails if the serializer or an option is not supported, or if `value` cannot be represented in
 /// the format.
@@ -128,10 +141,11 @@ pub fn serialize(
 
             json_dumps(value, style)
         }
+        "configparser" => return super::configparser::serialize(value, options),
         other => {
             return Err(crate::Error::other(format!(
-                "the serializer '{other}' is not built in; the supported serializers are {}",
-                SERIALIZERS.join(" and ")
+                "the serializer '{other}' is not built in; the supported serializers are {} and configparser",
+                SERIALIZERS.join(", ")
             )));
         }
     };
@@ -304,7 +318,7 @@ impl YamlWriter<'_> {
                     &text,
                     plain,
                     implicit_tag,
-                    ScalarStyle::Any,
+                    self.style.scalar_style,
                 ))
             }
             ValueKind::None => self.write_plain("null"),
@@ -324,16 +338,21 @@ impl YamlWriter<'_> {
         }
     }
 
-    /// Writes `text` as a scalar without quotes or a tag.
+    /// Writes `text` as a scalar that is not a string. It has no quotes or tag, unless a scalar style
+    /// is set.
     fn write_plain(&mut self, text: &str) -> Result<(), Error> {
-        self.emit(Event::scalar(None, None, text, true, false, ScalarStyle::Any))
+        self.emit(Event::scalar(None, None, text, true, false, self.style.scalar_style))
     }
 
     /// Returns whether a list or map with these `children` is written in flow style.
     fn uses_flow_style<'b>(&self, mut children: impl Iterator<Item = &'b Value>) -> bool {
         self.style.flow_style.unwrap_or_else(|| {
             children.all(|value| {
-                !matches!(value.kind(), ValueKind::Map | ValueKind::Seq | ValueKind::Iterable)
+                self.style.scalar_style == ScalarStyle::Any
+                    && !matches!(
+                        value.kind(),
+                        ValueKind::Map | ValueKind::Seq | ValueKind::Iterable
+                    )
             })
         })
     }
@@ -357,4 +376,19 @@ fn is_date(text: &str) -> bool {
     starts_with_date
         && (text.len() == 10
             || text[10..].starts_with(['T', 't', ' ', '\t']) && text[11..].contains(':'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::from_json;
+    use serde_json::json;
+
+    #[test]
+    fn default_style_applies_to_every_scalar() {
+        let options = saltern_wire::Map::from_iter([("default_style".into(), json!("|"))]);
+        let data = from_json(&json!({"a": "x\ny\n", "b": 1}), false);
+        let text = serialize("yaml", &data, &options).expect("valid data");
+        assert_eq!(text, "\"a\": |\n  x\n  y\n\"b\": ! |-\n  1");
+    }
 }

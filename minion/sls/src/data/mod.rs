@@ -8,6 +8,7 @@
     reason = "the kinds of values and of YAML events are open enums of libraries"
 )]
 
+pub(crate) mod configparser;
 mod emit;
 mod merge;
 mod pack;

@@ -119,6 +119,7 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         // Reading the files of the tree.
         ("slsutil", "file_exists" | "dir_exists" | "path_exists") => path_exists,
         ("slsutil", "findup") => find_upwards,
+        ("cp", "envs") => |scope, _| Ok(list_of(scope.renderer.tree().environments())),
         ("cp", "list_master" | "list_master_dirs" | "list_states") => list_tree,
         ("cp", "get_file_str") => |scope, arguments| {
             Ok(scope
@@ -532,6 +533,17 @@ fn deserialize(_: &CallScope<'_>, arguments: &Arguments) -> Result {
                 &data::load(&text, false).map_err(to_template_error)?,
             )?;
             data::yaml::deserialize(&text).map_err(to_template_error)
+        }
+        ("configparser", text) => {
+            let options = arguments.keywords.iter();
+            let options = options
+                .filter(|(name, _)| name != "serializer" && name != "stream_or_string")
+                .map(|(name, value)| (name.clone(), to_json(value)))
+                .collect();
+            let data =
+                data::configparser::deserialize(&text, &options).map_err(Error::into_jinja)?;
+            super::outline::check_loaded(&text, &data)?;
+            Ok(data)
         }
         (other, text) => filters::parse_content(other, &text),
     }

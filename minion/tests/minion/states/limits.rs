@@ -13,10 +13,19 @@ const STATES: &[(&str, &str, &str)] = &[
         "a source in s3:// is not built in; set `salt_bridge: true`",
     ),
     (
-        "{file.serialize: [{dataset: {a: b}}, {serializer_opts: [{default_style: '|'}]}]}",
+        "{file.serialize: [{dataset: {a: b}}, {serializer_opts: [{canonical: true}]}]}",
         "{}",
-        "the option 'default_style' of the serializer 'yaml' is not built in",
+        "the option 'canonical' of the serializer 'yaml' is not built in",
     ),
+    (
+        "{file.serialize: [{dataset: 1}, {merge_if_exists: true}, {deserializer_opts: [{a: b}]}]}",
+        "{}",
+        "the option 'a' of the deserializer 'yaml' is not built in",
+    ),
+    ("{file.managed: [{sig_backend: x509}]}", "{}", "the signature backend 'x509' is not built in"),
+    ("{file.managed: [{beacon: true}]}", "{}", "remove it, because this minion runs no beacons"),
+    ("{file.cached: [{name: 'swift://a/b'}]}", "{}", "a source in swift:// is not built in"),
+    ("{archive.extracted: [{source: /a.rar}]}", "{}", "the archive format 'rar' is not built in"),
     (
         "{module.run: [{slsutil.serialize: [toml, {obj: 1}]}]}",
         "{}",
@@ -31,6 +40,8 @@ const STATES: &[(&str, &str, &str)] = &[
 
 /// Calls that reach a limit, each with the minion's pillar and a part of the refusal.
 const CALLS: &[(&str, &str, &str)] = &[
+    ("archive.list /a.tar options=xz", "{}", "the argument 'options' of archive.list"),
+    ("cp.get_template salt://a /a mako", "{}", "the template engine 'mako' is not supported"),
     ("slsutil.deserialize json 1 strict=False", "{}", "the option 'strict' of slsutil.deserialize"),
     (
         "slsutil.merge {} {} renderer=yamlex",

@@ -68,31 +68,31 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         aliases.get_target aliases.has_target aliases.list_aliases alternatives.check_exists
         alternatives.check_installed alternatives.display alternatives.show_current
         alternatives.show_link cmd.has_exec cmd.which cmd.which_bin cp.hash_file cp.is_cached
-        cron.list_tab cron.ls cron.raw_cron data.get data.has_key data.items data.keys data.load
-        data.values disk.blkid disk.inodeusage disk.percent disk.usage environ.get environ.has_value
-        environ.item environ.items file.basename file.check_hash file.contains file.contains_regex
-        file.directory_exists file.dirname file.diskusage file.file_exists file.find file.get_gid
-        file.get_group file.get_hash file.get_mode file.get_sum file.get_uid file.get_user
-        file.gid_to_group file.grep file.group_to_gid file.is_bin_file file.is_empty file.is_link
-        file.is_text_file file.join file.list_files file.normpath file.path_exists_glob file.read
-        file.readdir file.readlink file.search file.stats file.uid_to_user file.user_to_uid
-        group.getent group.info hosts.get_alias hosts.get_ip hosts.has_pair hosts.list_hosts
-        ini.get_ini ini.get_option ini.get_section pkg.file_list pkg.info_installed
-        pkg.list_downloaded pkg.list_pkgs pkg.list_repos pkg.owner pkg.version pkg.version_cmp
-        pkg.which ps.boot_time ps.cpu_percent ps.disk_usage ps.get_pid_list ps.network_io_counters
-        ps.num_cpus ps.pgrep ps.proc_info ps.swap_memory ps.top ps.total_physical_memory
-        ps.virtual_memory service.available service.disabled service.enabled service.get_all
-        service.get_disabled service.get_enabled service.get_running service.masked service.missing
-        service.show service.status shadow.default_hash shadow.gen_password shadow.info
-        shadow.list_users ssh.auth_keys ssh.check_key ssh.check_known_host
-        ssh.get_known_host_entries ssh.host_keys ssh.user_keys status.time sys.argspec sys.doc
-        sys.list_functions sys.list_modules sys.list_state_functions sys.list_state_modules
-        sys.state_argspec sys.state_doc sysctl.get sysctl.show system.get_computer_desc
-        system.get_computer_name system.get_system_date system.get_system_date_time
-        system.get_system_time test.conf_test test.provider test.rand_str test.random_hash
-        timezone.get_hwclock timezone.get_offset timezone.get_zone timezone.get_zonecode
-        timezone.zone_compare user.getent user.info user.list_groups user.list_users
-        user.primary_group
+        cp.list_minion cron.list_tab cron.ls cron.raw_cron data.get data.has_key data.items
+        data.keys data.load data.values disk.blkid disk.inodeusage disk.percent disk.usage
+        environ.get environ.has_value environ.item environ.items file.basename file.check_hash
+        file.contains file.contains_regex file.directory_exists file.dirname file.diskusage
+        file.file_exists file.find file.get_gid file.get_group file.get_hash file.get_mode
+        file.get_selinux_context file.get_sum file.get_uid file.get_user file.gid_to_group file.grep
+        file.group_to_gid file.is_bin_file file.is_empty file.is_link file.is_text_file file.join
+        file.list_files file.normpath file.path_exists_glob file.read file.readdir file.readlink
+        file.search file.stats file.uid_to_user file.user_to_uid group.getent group.info
+        hosts.get_alias hosts.get_ip hosts.has_pair hosts.list_hosts ini.get_ini ini.get_option
+        ini.get_section pkg.file_list pkg.info_installed pkg.list_downloaded pkg.list_pkgs
+        pkg.list_repos pkg.owner pkg.version pkg.version_cmp pkg.which ps.boot_time ps.cpu_percent
+        ps.disk_usage ps.get_pid_list ps.network_io_counters ps.num_cpus ps.pgrep ps.proc_info
+        ps.swap_memory ps.top ps.total_physical_memory ps.virtual_memory service.available
+        service.disabled service.enabled service.get_all service.get_disabled service.get_enabled
+        service.get_running service.masked service.missing service.show service.status
+        shadow.default_hash shadow.gen_password shadow.info shadow.list_users ssh.auth_keys
+        ssh.check_key ssh.check_known_host ssh.get_known_host_entries ssh.host_keys ssh.user_keys
+        status.time sys.argspec sys.doc sys.list_functions sys.list_modules sys.list_state_functions
+        sys.list_state_modules sys.state_argspec sys.state_doc sysctl.get sysctl.show
+        system.get_computer_desc system.get_computer_name system.get_system_date
+        system.get_system_date_time system.get_system_time test.conf_test test.provider
+        test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset timezone.get_zone
+        timezone.get_zonecode timezone.zone_compare user.getent user.info user.list_groups
+        user.list_users user.primary_group
     ";
     assert_eq!(added_by(Flag::StrictlyReadOnly, Flag::Pure), names(expected));
 }
@@ -100,11 +100,12 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
 #[test]
 fn only_these_functions_are_read_only_but_not_strictly() {
     let expected = "
-        archive.list git.config_get git.current_branch git.describe git.is_worktree
-        git.list_branches git.list_tags git.ls_remote git.remotes git.revision git.status
-        git.version pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version
-        pkg.available_version pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades
-        pkg.upgrade_available ssh.check_key_file ssh.recv_known_host_entries
+        archive.list file.check_file_meta file.get_source_sum file.source_list git.config_get
+        git.current_branch git.describe git.is_worktree git.list_branches git.list_tags
+        git.ls_remote git.remotes git.revision git.status git.version pip.freeze pip.is_installed
+        pip.list pip.list_upgrades pip.version pkg.available_version pkg.latest_version
+        pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available ssh.check_key_file
+        ssh.recv_known_host_entries
     ";
     assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
 }
@@ -120,20 +121,20 @@ fn only_these_functions_change_something_and_may_be_repeated() {
 #[test]
 fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones() {
     let expected = "
-        config.get config.option cp.list_master cp.list_master_dirs cp.list_states defaults.deepcopy
-        defaults.merge defaults.update grains.equals grains.filter_by grains.has_value grains.ls
-        hashutil.digest hashutil.md5_digest hashutil.sha256_digest hashutil.sha512_digest
-        log.critical log.debug log.error log.exception log.info log.warning match.glob match.grain
-        match.grain_pcre match.ipcidr match.list match.pcre network.calc_net network.ip_in_subnet
-        pillar.data pillar.fetch pillar.get pillar.item pillar.items pillar.keys pillar.ls
-        pillar.obfuscate pillar.raw random.get_str saltutil.kill_job saltutil.refresh_grains
-        saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains saltutil.sync_modules
-        saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers saltutil.sync_states
-        saltutil.sync_utils slsutil.boolstr slsutil.deserialize slsutil.dir_exists
-        slsutil.file_exists slsutil.findup slsutil.merge slsutil.merge_all slsutil.path_exists
-        slsutil.serialize slsutil.update state.list_disabled state.plan state.running state.shadow state.show_highstate
-        state.show_low_sls state.show_lowstate state.show_sls state.show_states state.show_top
-        state.test
+        config.get config.option cp.envs cp.list_master cp.list_master_dirs cp.list_states
+        defaults.deepcopy defaults.merge defaults.update grains.equals grains.filter_by
+        grains.has_value grains.ls hashutil.digest hashutil.md5_digest hashutil.sha256_digest
+        hashutil.sha512_digest log.critical log.debug log.error log.exception log.info log.warning
+        match.glob match.grain match.grain_pcre match.ipcidr match.list match.pcre network.calc_net
+        network.ip_in_subnet pillar.data pillar.fetch pillar.get pillar.item pillar.items
+        pillar.keys pillar.ls pillar.obfuscate pillar.raw random.get_str saltutil.kill_job
+        saltutil.refresh_grains saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains
+        saltutil.sync_modules saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers
+        saltutil.sync_states saltutil.sync_utils slsutil.boolstr slsutil.deserialize
+        slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge slsutil.merge_all
+        slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled state.plan
+        state.running state.shadow state.show_highstate state.show_low_sls state.show_lowstate
+        state.show_sls state.show_states state.show_top state.test
     ";
     assert_eq!(added_by(Flag::AllowedInShadow, Flag::StrictlyReadOnly), names(expected));
 }
@@ -149,7 +150,8 @@ fn shadow_mode_allows_a_dry_run_of_only_these_functions() {
 #[test]
 fn these_functions_always_need_the_grant_for_any_command() {
     let expected = "
-        git.config_set slsutil.renderer state.high state.single state.template state.template_str test.cross_test
+        cp.get_template git.config_set slsutil.renderer state.high state.single state.template
+        state.template_str test.cross_test
     ";
     assert_eq!(with_flag(Flag::RunsCode), names(expected));
 }
@@ -192,15 +194,18 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
+        archive.cmd_unzip:template archive.cmd_zip:template archive.gunzip:template
+        archive.gzip:template archive.tar:template archive.unzip:template archive.zip:template
         cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template
         cmd.run_stderr:template cmd.run_stdout:template cmd.shell:template cp.get_dir:template
-        cp.get_file:template pillar.data:pillar pillar.items:pillar pkg.install:sources
-        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
-        state.highstate:pillar state.plan:pillar state.show_highstate:pillar
+        cp.get_file:template file.check_managed_changes:template file.get_managed:template
+        pillar.data:pillar pillar.items:pillar pkg.install:sources state.apply:pillar
+        state.apply_plan:pillar state.deploy:pillar state.high:pillar state.highstate:pillar
+        state.plan:pillar state.request:pillar state.run_request:pillar state.show_highstate:pillar
         state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
         state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
-        state.sls_id:pillar state.template_str:pillar state.test:pillar state.top:pillar
-        state.request:pillar state.run_request:pillar state.template:pillar
+        state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
+        state.top:pillar
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));
@@ -251,7 +256,9 @@ fn jobs_that_may_read_files_or_pillar_name_their_revisions() {
         let loads_pillar = entry.runner == Runner::Engine
             && !matches!(entry.name, "saltutil.clear_cache" | "saltutil.refresh_pillar");
         let describes = entry.name.starts_with("sys.") && !entry.has(Flag::Pure);
+        let takes_source = entry.name.starts_with("file.") && entry.has_parameter("saltenv");
         let expected = loads_pillar
+            || takes_source
             || describes
             || prefixes.iter().any(|prefix| entry.name.starts_with(prefix));
         assert_eq!(needs_revisions(entry.name), expected, "{}", entry.name);

@@ -120,3 +120,20 @@ fn execution_functions_pack_list_and_unpack_archives() {
     host.call("archive.unzip /a.zip /out excludes=app/l,*/run");
     assert_eq!(host.sh("diff -r app srv/app; find out -type f"), "out/app/é");
 }
+
+#[test]
+fn zip_replaces_the_archive_and_returns_its_members() {
+    let host = Sandbox::new("mkdir d; touch a d/b; chmod 700 d/b; zip -q x.zip a");
+    assert_eq!(host.call("archive.zip @/x.zip d cwd=/"), json!(["d/", "d/b"]));
+    assert_eq!(host.call("archive.unzip /x.zip /out extract_perms=False"), json!(["d/", "d/b"]));
+    assert_eq!(host.sh("stat -c %a out/d/b"), "644");
+}
+
+#[test]
+fn list_verifies_the_hash_of_an_archive() {
+    let host = Sandbox::new("tar -cf a.tar srv");
+    host.assert_call_fails(
+        &format!("archive.list /a.tar source_hash={}", "a".repeat(64)),
+        "does not match",
+    );
+}

@@ -166,3 +166,17 @@ fn an_entry_that_fails_does_not_stop_the_others() {
     assert_eq!(host.sh("find d -type f | sort | xargs"), "d/a d/link d/z");
     host.assert_fails_unchanged("file.recurse", tree, "/d/link");
 }
+
+#[test]
+fn a_dry_run_of_directory_names_the_backup_and_the_file_that_it_replaces() {
+    let host = Sandbox::new("touch d old");
+    let directory = json!({"name": "/d", "backupname": "/old", "force": true});
+    assert_eq!(
+        host.run("file.directory", &directory, true).changes,
+        json!({
+            "/d": {"directory": "new"},
+            "backup": "/d would be renamed to /old",
+            "forced": "Existing file at backup path /old would be removed",
+        })
+    );
+}

@@ -83,3 +83,48 @@ fn functions_reject_invalid_or_dangerous_arguments() {
         host.assert_call_fails(line, expected_error);
     }
 }
+
+#[test]
+fn some_failures_give_salts_value_with_a_failing_return_code() {
+    let host = Sandbox::new("mkdir d; touch d/f");
+    for (line, expected) in [
+        ("file.chown /d no-such no-such", json!("User does not exist\nGroup does not exist\n")),
+        ("file.chgrp /no 0", json!("File not found")),
+        ("file.get_sum /no", json!("File not found")),
+        (
+            "file.get_selinux_context /no",
+            json!("No selinux context information is available for /no"),
+        ),
+        ("file.rmdir /d", json!(false)),
+    ] {
+        let output = host.try_call(line).expect(line);
+        assert_eq!((output.value, output.retcode), (expected, 1), "{line}");
+    }
+
+    assert_eq!(host.call("file.grep /no* x")["stderr"], "grep: /no*: No such file or directory");
+    let gzip = host.try_call("archive.gzip @/no").expect("a value");
+    assert!(gzip.value.is_array() && gzip.retcode == 1, "{gzip:?}");
+}
+
+#[test]
+fn line_returns_the_diff_or_false() {
+    let host = Sandbox::new("echo a > f");
+    let insert = "file.line /f b mode=insert after=a";
+    assert_eq!(host.call(insert), "--- \n+++ \n@@ -1 +1,2 @@\n a\n+b\n");
+    assert_eq!(host.call(insert), false);
+    assert_eq!(host.call("file.line /no b mode=delete quiet=True"), false);
+}
+
+#[test]
+fn blockreplace_ends_the_content_with_a_line_break_if_append_newline_is_none() {
+    let host = Sandbox::new("printf 'A\\nB\\n' > f");
+    host.call("file.blockreplace /f A B x append_newline=None");
+    assert_eq!(host.sh("cat f"), "A\nx\nB");
+}
+
+#[test]
+fn a_file_in_utf_32_can_be_edited() {
+    let host = Sandbox::new("echo old | iconv -t UTF-32 > f");
+    host.call("file.replace /f old new encoding=utf-32");
+    host.sh("echo new | iconv -t UTF-32 | cmp - f");
+}

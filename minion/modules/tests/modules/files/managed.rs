@@ -326,11 +326,30 @@ fn text_in_latin_1_gets_a_diff_and_binary_content_does_not() {
 }
 
 #[test]
-fn obfuscate_templates_hides_only_the_diffs_of_templates() {
+fn obfuscate_templates_hides_every_diff_of_a_managed_file() {
     let host = Sandbox::new("touch f; mkdir srv/options; echo 1 >srv/options/obfuscate_templates");
     let file = json!({"name": "/f", "contents": "a"});
-    assert_ne!(host.assert_converges(MANAGED, file.clone())["diff"], "<Obfuscated Template>");
+    assert_eq!(host.assert_converges(MANAGED, file.clone())["diff"], "<Obfuscated Template>");
 
     let template = with(&file, json!({"template": "jinja"}));
     assert_eq!(host.assert_converges(MANAGED, template)["diff"], "<Obfuscated Template>");
+}
+
+#[test]
+fn the_setting_backup_mode_is_the_default_of_backup() {
+    let host =
+        Sandbox::new("echo old > f; mkdir srv/options; echo minion > srv/options/backup_mode");
+    host.assert_converges(MANAGED, json!({"name": "/f", "contents": "new"}));
+    assert_eq!(host.sh("cat var/cache/saltern-minion/file_backup/f_*"), "old");
+}
+
+#[test]
+fn arguments_that_do_nothing_cause_a_warning() {
+    let host = Sandbox::new("");
+    let managed = host.run(MANAGED, &json!({"name": "/f", "file_mode": 600}), false);
+    assert!(managed.warnings[0].contains("has no argument file_mode"), "{managed:?}");
+
+    let arguments = json!({"name": "/g", "dataset": 1, "deserializer_opts": [{"a": 1}]});
+    let serialized = host.run("file.serialize", &arguments, false);
+    assert!(serialized.warnings[0].contains("is ignored unless merge_if_exists"), "{serialized:?}");
 }

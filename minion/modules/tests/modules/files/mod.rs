@@ -2,6 +2,8 @@
 //! root directory.
 
 mod archive;
+mod cache;
+mod cleanup;
 mod cmd;
 mod dirs;
 mod edits;
@@ -9,5 +11,8 @@ mod faults;
 mod functions;
 mod git;
 mod managed;
+mod nodes;
+mod patch;
 pub mod random;
 pub mod sandbox;
+mod signatures;

@@ -14,7 +14,27 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "cp.cache_file",
-        parameters: parameters!("path, saltenv=None, source_hash=None, verify_ssl=True"),
+        parameters: parameters!(
+            "path, saltenv=None, source_hash=None, verify_ssl=True, use_etag=False"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "cp.cache_files",
+        parameters: parameters!("paths: any, saltenv=None"),
+        runner: Runner::Module,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "cp.cache_local_file",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "cp.cache_master",
+        parameters: parameters!("saltenv=None"),
         runner: Runner::Module,
         flags: &[Flag::NeedsRevisions],
     },
@@ -33,6 +53,14 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],
     },
     Entry {
+        name: "cp.get_template",
+        parameters: parameters!(
+            "path, dest, template='jinja', saltenv=None, makedirs=False, **kwargs"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::RunsCode, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "cp.get_url",
         parameters: parameters!(
             "path, dest: any='', saltenv=None, makedirs=False, source_hash=None"
@@ -49,6 +77,12 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "cp.is_cached",
         parameters: parameters!("path, saltenv=None"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "cp.list_minion",
+        parameters: parameters!("saltenv=None"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly, Flag::NeedsRevisions],
     },

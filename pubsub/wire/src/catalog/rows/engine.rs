@@ -15,6 +15,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
+        name: "cp.envs",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "cp.get_file_str",
         parameters: parameters!("path, saltenv=None"),
         runner: Runner::Engine,

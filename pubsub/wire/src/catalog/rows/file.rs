@@ -22,6 +22,30 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[],
     },
     Entry {
+        name: "file.check_file_meta",
+        parameters: parameters!(
+            "name, sfn: any, source: any, source_sum: any, user: any, group: any, mode: any, \
+             attrs: any, saltenv, contents=None, seuser=None, serole=None, setype=None, \
+             serange=None, verify_ssl=True, follow_symlinks=False, ignore_ordering=False, \
+             ignore_whitespace=False, ignore_comment_characters: any=None, new_file_diff=False"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::ReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "file.check_managed_changes",
+        parameters: parameters!(
+            "name, source: any, source_hash: any, source_hash_name: any, user: any, group: any, \
+             mode: any, attrs: any, template: any, context: any, defaults: any, saltenv, \
+             contents=None, skip_verify=False, keep_mode=False, seuser=None, serole=None, \
+             setype=None, serange=None, verify_ssl=True, follow_symlinks=False, \
+             ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters: any=None, \
+             new_file_diff=False, **kwargs"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],
+    },
+    Entry {
         name: "file.chgrp",
         parameters: parameters!("path, group"),
         runner: Runner::Module,
@@ -46,8 +70,46 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[],
     },
     Entry {
+        name: "file.get_managed",
+        parameters: parameters!(
+            "name, template: any, source: any, source_hash: any, source_hash_name: any, user: \
+             any, group: any, mode: any, attrs: any, saltenv, context: any, defaults: any, \
+             skip_verify=False, verify_ssl=True, use_etag=False, source_hash_sig: any=None, \
+             signed_by_any: any=None, signed_by_all: any=None, keyring=None, gnupghome=None, \
+             ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters: any=None, \
+             sig_backend='gpg', **kwargs"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::RunsCodeIn("template"), Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "file.get_selinux_context",
+        parameters: parameters!("path"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
+    Entry {
+        name: "file.get_source_sum",
+        parameters: parameters!(
+            "file_name='', source='', source_hash=None, source_hash_name=None, saltenv='base', \
+             verify_ssl=True, source_hash_sig: any=None, signed_by_any: any=None, signed_by_all: \
+             any=None, keyring=None, gnupghome=None, sig_backend='gpg'"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::ReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "file.lchown",
         parameters: parameters!("path, user, group"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.line",
+        parameters: parameters!(
+            "path, content=None, match=None, mode=None, location=None, before=None, after=None, \
+             show_changes=True, backup=False, quiet=False, indent=True"
+        ),
         runner: Runner::Module,
         flags: &[],
     },
@@ -64,6 +126,22 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[],
     },
     Entry {
+        name: "file.manage_file",
+        parameters: parameters!(
+            "name, sfn: any, ret: any, source: any, source_sum: any, user: any, group: any, mode: \
+             any, attrs: any, saltenv, backup: any, makedirs=False, template=None, \
+             show_changes=True, contents=None, dir_mode=None, follow_symlinks=True, \
+             skip_verify=False, keep_mode=False, encoding=None, encoding_errors='strict', \
+             seuser=None, serole=None, setype=None, serange=None, verify_ssl=True, \
+             use_etag=False, signature: any=None, source_hash_sig: any=None, signed_by_any: \
+             any=None, signed_by_all: any=None, keyring=None, gnupghome=None, \
+             ignore_ordering=False, ignore_whitespace=False, ignore_comment_characters: any=None, \
+             new_file_diff=False, sig_backend='gpg'"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
         name: "file.mkdir",
         parameters: parameters!("dir_path, user=None, group=None, mode=None"),
         runner: Runner::Module,
@@ -72,6 +150,12 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "file.move",
         parameters: parameters!("src, dst, disallow_copy_and_unlink=False"),
+        runner: Runner::Module,
+        flags: &[],
+    },
+    Entry {
+        name: "file.patch",
+        parameters: parameters!("originalfile, patchfile, options='', dry_run=False"),
         runner: Runner::Module,
         flags: &[],
     },
@@ -106,7 +190,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.rmdir",
-        parameters: parameters!("path"),
+        parameters: parameters!("path, recurse=False, verbose=False, older_than=None"),
         runner: Runner::Module,
         flags: &[],
     },
@@ -117,8 +201,14 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[],
     },
     Entry {
+        name: "file.source_list",
+        parameters: parameters!("source: any, source_hash: any, saltenv"),
+        runner: Runner::Module,
+        flags: &[Flag::ReadOnly, Flag::NeedsRevisions],
+    },
+    Entry {
         name: "file.symlink",
-        parameters: parameters!("src, path, force=False, atomic=False"),
+        parameters: parameters!("src, path, force=False, atomic=False, follow_symlinks=True"),
         runner: Runner::Module,
         flags: &[],
     },
@@ -218,7 +308,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.get_hash",
-        parameters: parameters!("path, form='sha256'"),
+        parameters: parameters!("path, form='sha256', chunk_size=65536"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
@@ -266,7 +356,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.is_link",
-        parameters: parameters!("path"),
+        parameters: parameters!("path, nostat=False"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
