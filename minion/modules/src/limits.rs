@@ -12,6 +12,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::cron::LIMITS,
     crate::environ::LIMITS,
     crate::file::LIMITS,
+    crate::git::LIMITS,
     crate::http::LIMITS,
     crate::pkg::LIMITS,
     crate::slsutil::LIMITS,

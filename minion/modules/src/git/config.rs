@@ -22,6 +22,11 @@ pub(super) fn scope(
     if args.flag("global", false)? {
         return Ok((Git::new(host, args, "/", "")?, "--global"));
     }
+    if args.non_empty(argument).is_none() {
+        return Err(
+            ArgumentError(format!("'{argument}' argument required unless global=True")).into()
+        );
+    }
     Ok((Git::new(host, args, &absolute_path_arg(host, args, argument)?, "")?, "--local"))
 }
 
@@ -63,7 +68,12 @@ pub(super) fn set(host: &Host, args: &Args) -> CheckResult {
             args.list("multivar").iter().map(python::text).collect()
         }
         (None, Some(text)) => python::text(text).split(',').map(Into::into).collect(),
-        _ => {
+        (Some(_), Some(_)) => {
+            return Err(
+                ArgumentError("Only one of 'value' and 'multivar' is permitted".into()).into()
+            );
+        }
+        (None, None) => {
             return Err(
                 ArgumentError("exactly one of value and multivar is required".into()).into()
             );

@@ -1,8 +1,8 @@
-//! The `git.latest` and `git.cloned` states. A check only lists the remote's refs, and fetches
+//! The `git.latest`, `git.cloned` and `git.detached` states. A check only lists the remote's refs, and fetches
 //! nothing.
 //!
-//! Local commits and uncommitted changes are discarded only if `force_reset` or `force_checkout`
-//! allows it.
+//! Local commits and uncommitted changes are discarded only if `force_reset`, `force_checkout` or
+//! `hard_reset` allows it.
 
 use super::program::{Git, Refs, non_option_arg, parse_refs};
 use crate::file::absolute_path_arg;
@@ -14,6 +14,7 @@ use crate::{
 use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
+use std::path::PathBuf;
 
 /// The parameters that Salt has removed but old state trees still use, each with advice for the
 /// error message. As in Salt, using one fails only that state, not the whole run.
@@ -22,7 +23,7 @@ const REMOVED_PARAMETERS: [(&str, &str); 2] = [
     ("always_fetch", "remove it, because every run checks the remote for changes"),
 ];
 
-/// A git repository as a `git.latest` or `git.cloned` state declares it.
+/// A git repository as a state declares it.
 struct DeclaredRepository {
     args: Args,
     git: Git,
@@ -39,6 +40,13 @@ struct DeclaredRepository {
     is_bare: bool,
     /// The refs of the remote. Empty until `load_remote_refs` has run.
     remote_refs: Refs,
+}
+
+/// The state that makes a new clone, which decides how the clone is reported.
+#[derive(Clone, Copy, PartialEq)]
+enum CloningState {
+    Latest,
+    Cloned,
 }
 
 /// The actual or desired condition of a local repository, limited to what the states manage.
@@ -78,7 +86,7 @@ pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::missing_prerequisite(problem);
     }
     if !repository.exists(host)? {
-        return repository.plan_clone(host);
+        return repository.plan_clone(host, CloningState::Latest);
     }
     if repository.needs_first_checkout(host)? {
         return repository.plan_first_checkout(latest);
@@ -93,7 +101,7 @@ pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
     let target = repository.target.clone();
     if changes.is_empty() {
         let note = if old.is_dirty {
-            ", but with uncommitted changes. Set 'force_reset' to True to purge them"
+            ", but with uncommitted changes. Set 'force_reset' to True to purge uncommitted changes"
         } else {
             ""
         };
@@ -110,12 +118,23 @@ pub(super) fn latest(host: &Host, args: &Args) -> CheckResult {
             // Report what really changed, even if the update failed part of the way.
             let mut changes = old.changes(&repository.snapshot(host)?);
 
-            // `check_out` returns true if it discarded local commits or changes.
+            // `check_out` returns true if it discarded local commits.
             if updated == Ok(true) {
                 changes.insert("forced update".into(), true.into());
             }
             Ok(match updated {
-                Ok(_) => StateResult::new(format!("Repository {target} was updated"), changes),
+                Ok(is_forced) => {
+                    let mut comment = format!("Repository {target} was updated");
+                    let is_moved = changes.contains_key("revision");
+                    if old.is_dirty && (is_moved || !desired.is_dirty) {
+                        comment += ". Uncommitted changes were discarded";
+                    }
+                    if is_moved && !changes.contains_key("local branch") {
+                        comment += ". Repository was ";
+                        comment += if is_forced { "hard-reset" } else { "fast-forwarded" };
+                    }
+                    StateResult::new(comment, changes)
+                }
                 Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
             })
         },
@@ -131,7 +150,7 @@ pub(super) fn cloned(host: &Host, args: &Args) -> CheckResult {
         return CheckOutcome::missing_prerequisite(problem);
     }
     if !repository.exists(host)? {
-        return repository.plan_clone(host);
+        return repository.plan_clone(host, CloningState::Cloned);
     }
 
     // A repository without a commit still needs its first fetch, which `git.latest` does.
@@ -144,18 +163,132 @@ pub(super) fn cloned(host: &Host, args: &Args) -> CheckResult {
 
     let DeclaredRepository { git, target, branch, .. } = repository;
     let old = git.branch(host)?;
-    let Some(new) = branch.filter(|new| Some(new) != old.as_ref()) else {
-        return CheckOutcome::in_sync(format!("Repository already exists at {target}"));
-    };
+    let exists = format!("Repository already exists at {target}");
+    let Some(new) = branch else { return CheckOutcome::in_sync(exists) };
+    if Some(&new) == old.as_ref() {
+        return CheckOutcome::in_sync(format!("{exists} and is checked out to branch '{new}'"));
+    }
 
     let changes = json!({"branch": {"old": old, "new": new}});
     CheckOutcome::needs_change(
         StateResult::new(format!("Branch would be changed to '{new}'"), changes.clone()),
         move |host| {
-            git.run(host, &["switch", &new])?;
+            git.run(host, &["switch", &new]).map_err(|error| {
+                FunctionError::Failed(format!("Failed to change branch to '{new}': {error}"))
+            })?;
             Ok(StateResult::new(format!("Branch changed to '{new}'"), changes))
         },
     )
+}
+
+/// Checks the `git.detached` state. The change clones the repository if it is missing, fetches if necessary, and checks out `rev` without a branch.
+pub(super) fn detached(host: &Host, args: &Args) -> CheckResult {
+    args.required_text("rev")?;
+    let mut repository = DeclaredRepository::read(host, args)?;
+    if let Some(problem) = super::missing_prerequisite(host, args)? {
+        return CheckOutcome::missing_prerequisite(problem);
+    }
+
+    let target = repository.target.clone();
+    let mut changes = json!({});
+    if !repository.exists(host)? {
+        let contents = repository.contents_to_remove(host, &mut changes)?;
+        let url = without_password(&repository.url);
+        let mut predicted = changes.clone();
+        predicted["new"] = format!("{url} => {target}").into();
+
+        let comment = format!("Repository {url} would be cloned to {target}");
+        return CheckOutcome::needs_change(StateResult::new(comment, predicted), move |host| {
+            // Verify the remote and `rev` before deleting anything in the target.
+            repository.load_remote_refs(host)?;
+            contents.iter().try_for_each(|path| host.remove(path))?;
+
+            let DeclaredRepository { git, remote, url, .. } = &repository;
+            let clone = ["clone", "--no-checkout", "--origin", remote, url, &git.dir];
+            host.execute(&git.standalone_command(&clone))?;
+            detach(host, &repository, None, changes)
+        });
+    }
+
+    // A clone that was killed before its checkout has a commit, but no index.
+    let old = repository.snapshot(host)?;
+    let git_dir = format!("{target}/.git");
+    let has_files = !host.is_dir(&git_dir) || host.is_file(format!("{git_dir}/index"));
+    let current = old.commit.clone().filter(|_| has_files);
+
+    // As in Salt, a commit that the repository already has needs no remote.
+    let fetched = repository.fetched_commit(host)?;
+    let has_commit = repository.is_commit_id() && fetched.is_some();
+    let needs_fetch = !has_commit && args.flag("fetch_remote", true)?;
+    let desired = if needs_fetch {
+        repository.load_remote_refs(host)?;
+        repository.remote_commit()?
+    } else {
+        fetched
+    };
+    let desired = desired.ok_or_else(|| repository.unknown_revision_error())?;
+
+    let needs_url = !has_commit && old.url.as_ref() != Some(&repository.url);
+    if needs_url {
+        let old_url = old.url.as_deref().map(without_password);
+        changes["remote"] = json!({"old": old_url, "new": without_password(&repository.url)});
+    }
+    if has_files && old.is_dirty && args.flag("hard_reset", false)? {
+        changes["hard reset"] = true.into();
+    }
+    if old.has_stale_submodules {
+        changes["submodules"] = true.into();
+    }
+
+    let mut predicted = changes.clone();
+    if current.as_ref() != Some(&desired) {
+        predicted["HEAD"] = json!({"old": current, "new": desired});
+    }
+    if predicted == json!({}) {
+        return CheckOutcome::in_sync("Already checked out at correct revision");
+    }
+
+    let comment = format!("Commit ID {desired} would be checked out at {target}");
+    CheckOutcome::needs_change(StateResult::new(comment, predicted), move |host| {
+        let DeclaredRepository { git, remote, url, .. } = &repository;
+        if needs_url {
+            git.run(
+                host,
+                &["remote", if old.url.is_some() { "set-url" } else { "add" }, remote, url],
+            )?;
+        }
+        if needs_fetch {
+            let branches = format!("refs/heads/*:refs/remotes/{remote}/*");
+            git.run(host, &["fetch", "--force", "--prune", remote, &branches])?;
+            git.run(host, &["fetch", "--force", remote, "refs/tags/*:refs/tags/*"])?;
+        }
+        if changes.get("hard reset").is_some() {
+            git.run(host, &["reset", "--hard", "HEAD"])?;
+        }
+        detach(host, &repository, current, changes)
+    })
+}
+
+/// Checks out the fetched `rev` of a `git.detached` state, unless it is the `current` commit, and updates the submodules. `changes` are those that the state has made so far.
+fn detach(
+    host: &HostMut,
+    repository: &DeclaredRepository,
+    current: Option<String>,
+    mut changes: Value,
+) -> Result<StateResult, FunctionError> {
+    let DeclaredRepository { git, args, target, .. } = repository;
+    let commit =
+        repository.fetched_commit(host)?.ok_or_else(|| repository.unknown_revision_error())?;
+    if current.as_ref() != Some(&commit) {
+        let force = args.flag("force_checkout", false)?.then_some("--force");
+        host.execute(&git.command(&["checkout", "--detach"]).args(force).arg(&commit))?;
+        changes["HEAD"] = json!({"old": current, "new": commit});
+    }
+
+    if args.flag("submodules", false)? {
+        git.run(host, &["submodule", "update", "--init", "--recursive"])?;
+    }
+    Ok(StateResult::new(format!("Commit ID {commit} was checked out at {target}"), changes))
 }
 
 impl RepositorySnapshot {
@@ -211,7 +344,8 @@ impl RepositorySnapshot {
                 "branches",
                 new_or_moved().filter_map(|name| name.strip_prefix("refs/heads/")).collect(),
             ),
-            ("forced update", (self.is_dirty && !new.is_dirty).into()),
+            // As in Salt, a fast-forward is not forced, even if it discards uncommitted changes.
+            ("forced update", (self.is_dirty && !new.is_dirty && self.commit == new.commit).into()),
             ("submodules", (self.has_stale_submodules && !new.has_stale_submodules).into()),
         ];
 
@@ -328,6 +462,14 @@ impl DeclaredRepository {
         self.remote_refs = parse_refs(
             &host.query(&self.git.standalone_command(&["ls-remote", &self.url]))?.checked()?,
         );
+
+        let is_branch_or_tag = self.named_ref().is_some_and(|name| name.starts_with("refs/"));
+        if self.args.get("depth").is_some() && !is_branch_or_tag {
+            return Err(FunctionError::Failed(
+                "With 'depth', 'rev' must be set to the name of a branch or tag of the remote"
+                    .into(),
+            ));
+        }
         self.remote_commit().map(drop)
     }
 
@@ -476,18 +618,18 @@ impl DeclaredRepository {
         Ok(new)
     }
 
-    /// Returns a pending change that, when applied, clones the repository and checks out the
-    /// revision in the state's `rev` argument.
+    /// Returns the entries of the target directory, which a clone must remove, and records in `changes` if that needs `force_clone`.
     ///
-    /// Fails if the target directory is not empty, unless `force_clone` allows emptying it. The
-    /// root directory is never emptied.
-    fn plan_clone(mut self, host: &Host) -> CheckResult {
-        let url = without_password(&self.url);
-        let target = self.target.clone();
-        let mut changes = json!({"new": format!("{url} => {target}")});
-        let contents = host.children(&target)?;
+    /// Fails if the directory is not empty, unless `force_clone` allows emptying it. The root directory is never emptied.
+    fn contents_to_remove(
+        &self,
+        host: &Host,
+        changes: &mut Value,
+    ) -> Result<Vec<PathBuf>, FunctionError> {
+        let target = &self.target;
+        let contents = host.children(target)?;
         if !contents.is_empty() && !self.is_aborted_clone(host)? {
-            if !self.args.flag("force_clone", false)? || host.resolve(&target).parent().is_none() {
+            if !self.args.flag("force_clone", false)? || host.resolve(target).parent().is_none() {
                 return Err(FunctionError::Failed(format!(
                     "Target '{target}' exists, is non-empty and is not a git repository: \
                      set force_clone to empty it"
@@ -495,6 +637,40 @@ impl DeclaredRepository {
             }
             changes["forced clone"] = true.into();
         }
+        Ok(contents)
+    }
+
+    /// Returns the commit that `rev` refers to in the local repository, as a branch of the remote, a tag or an id.
+    fn fetched_commit(&self, host: &Host) -> Result<Option<String>, FunctionError> {
+        let Self { git, remote, rev, .. } = self;
+        if self.is_commit_id() {
+            return git.resolve_commit(host, rev);
+        }
+        match git.resolve_commit(host, &format!("refs/remotes/{remote}/{rev}"))? {
+            None => git.resolve_commit(host, &format!("refs/tags/{rev}")),
+            found => Ok(found),
+        }
+    }
+
+    fn is_commit_id(&self) -> bool {
+        self.rev.bytes().all(|digit| digit.is_ascii_hexdigit())
+    }
+
+    /// Returns a pending change that, when applied, clones the repository and checks out the
+    /// revision in the state's `rev` argument.
+    ///
+    /// Fails if the target directory may not be emptied.
+    fn plan_clone(mut self, host: &Host, state: CloningState) -> CheckResult {
+        let url = without_password(&self.url);
+        let mut changes = json!({"new": format!("{url} => {}", self.target)});
+        let contents = self.contents_to_remove(host, &mut changes)?;
+        let target = match &self.branch {
+            Some(branch) if state == CloningState::Cloned => {
+                format!("{} with branch '{branch}'", self.target)
+            }
+            Some(_) | None => self.target.clone(),
+        };
+        let noun = if state == CloningState::Latest { "Repository " } else { "" };
 
         // Build the clone command. A shallow clone must start from the right branch or tag.
         let mut clone = self.git.standalone_command(&["clone", "--origin", &self.remote]);
@@ -508,10 +684,7 @@ impl DeclaredRepository {
         }
 
         CheckOutcome::needs_change(
-            StateResult::new(
-                format!("Repository {url} would be cloned to {target}"),
-                changes.clone(),
-            ),
+            StateResult::new(format!("{noun}{url} would be cloned to {target}"), changes.clone()),
             move |host| {
                 // Verify the remote and `rev` before deleting anything in the target.
                 self.load_remote_refs(host)?;
@@ -522,8 +695,10 @@ impl DeclaredRepository {
                 self.args = self.args.with("force_reset", true);
                 let fresh = RepositorySnapshot { commit: None, ..self.snapshot(host)? };
                 self.check_out(host, &fresh, &self.desired_snapshot(&fresh)?)?;
-                changes["revision"] =
-                    json!({"old": null, "new": self.git.resolve_commit(host, "HEAD")?});
+                if state == CloningState::Latest {
+                    changes["revision"] =
+                        json!({"old": null, "new": self.git.resolve_commit(host, "HEAD")?});
+                }
                 Ok(StateResult::new(format!("{url} cloned to {target}"), changes))
             },
         )
@@ -595,8 +770,8 @@ impl DeclaredRepository {
     /// Moves the branch, work tree, upstream and submodules from the snapshot `old` to `new`. The
     /// commit must already be fetched.
     ///
-    /// Returns whether local commits or uncommitted changes were discarded. Fails if that would be
-    /// necessary and the state does not allow it.
+    /// Returns whether local commits were discarded. Fails if they or uncommitted changes would have
+    /// to be discarded and the state does not allow it.
     fn check_out(
         &self,
         host: &HostMut,
@@ -631,11 +806,11 @@ impl DeclaredRepository {
                 None => false,
             };
             self.check_losses(loses_commits, old.is_dirty, switch_to.is_some())?;
-            is_forced = loses_commits || old.is_dirty;
+            is_forced = loses_commits;
 
             // Switch the branch, or move the current one. `-B` creates or resets the branch, and
             // `-f` discards uncommitted changes.
-            let is_hard = is_forced || old.commit.is_none() && self.may_reset();
+            let is_hard = is_forced || old.is_dirty || old.commit.is_none() && self.may_reset();
             match switch_to {
                 Some(branch) => git.run(
                     host,

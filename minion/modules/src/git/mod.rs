@@ -3,10 +3,12 @@
 mod config;
 mod functions;
 mod latest;
+mod present;
 mod program;
 
 pub(super) use functions::FUNCTIONS;
 
+use crate::limit::Limit;
 use crate::{Args, FunctionError, Host, StateFunction, parameters};
 
 pub(super) const STATES: &[StateFunction] = &[
@@ -37,6 +39,15 @@ pub(super) const STATES: &[StateFunction] = &[
         check: config::unset,
         watch: None,
     },
+    StateFunction::new(
+        "git.detached",
+        parameters!(
+            "name, rev, target, remote='origin', user=None, password=None, force_clone=False, \
+             force_checkout=False, fetch_remote=True, hard_reset=False, submodules=False, \
+             identity=None, https_user=None, https_pass=None, output_encoding=None"
+        ),
+        latest::detached,
+    ),
     StateFunction {
         name: "git.latest",
         parameters: parameters!(
@@ -50,6 +61,26 @@ pub(super) const STATES: &[StateFunction] = &[
         check: latest::latest,
         watch: None,
     },
+    StateFunction::new(
+        "git.present",
+        parameters!(
+            "name, force=False, bare=True, template=None, separate_git_dir=None, shared=None, \
+             user=None, password=None, output_encoding=None"
+        ),
+        present::present,
+    ),
+];
+
+/// The features of Salt's `git` functions that are not built in.
+pub(super) const LIMITS: &[Limit] = &[
+    Limit::arguments(&["no_index"])
+        .of_functions(&["git.diff"])
+        .never_bridged("run `git diff --no-index` with cmd.run"),
+    Limit::arguments(&["redact_auth"])
+        .of_functions(&["git.remote_get"])
+        .never_bridged("read the URL with git.config_get"),
+    Limit::arguments(&["https_user", "https_pass", "push_https_user", "push_https_pass"])
+        .of_functions(&["git.remote_set"]),
 ];
 
 /// Returns an error message if `git` is not installed or the user in the `user` argument does not

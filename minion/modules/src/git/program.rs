@@ -29,7 +29,7 @@ pub(super) struct Git {
 impl Git {
     /// Creates a runner for the repository in `dir`, whose remote is at `url` (empty if unknown).
     ///
-    /// Git runs as the `user` argument. `identity` lists SSH keys. `https_user` and `https_pass`
+    /// Git runs as the `user` argument, with the options in `git_opts`. `identity` lists SSH keys. `https_user` and `https_pass`
     /// are the credentials for the server of `url`.
     ///
     /// Fails if `https_user` is set and `url` is not an HTTPS URL, or if a key has a relative path
@@ -44,7 +44,9 @@ impl Git {
         // open an editor.
         let program = Program::new("git")
             .args(["-c", "core.fsmonitor=false"])
+            .args(args.shell_words("git_opts")?)
             .runas(args.non_empty_text("user")?);
+        let program = Program { output_encoding: crate::cmd::output_encoding(args)?, ..program };
         let mut program = program
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_OPTIONAL_LOCKS", "0")
@@ -183,13 +185,27 @@ pub(super) fn parse_refs(output: &str) -> Refs {
 ///
 /// Fails if the value begins with a dash, because git would treat it as an option.
 pub(super) fn non_option_arg(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
-    match args.non_empty_text(argument)? {
-        Some(value) if value.starts_with('-') => Err(ArgumentError(format!(
+    args.non_empty_text(argument)?.map(|value| non_option(argument, value)).transpose()
+}
+
+/// Returns the items of the argument called `argument`, which is a list or a string with commas.
+///
+/// Fails if an item begins with a dash, because git would treat it as an option.
+pub(super) fn non_option_items(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
+    args.items(argument)?.into_iter().map(|item| non_option(argument, item)).collect()
+}
+
+/// Returns `value`, which is a part of the argument called `argument`.
+///
+/// Fails if it begins with a dash, because git would treat it as an option.
+pub(super) fn non_option(argument: &str, value: String) -> Result<String, ArgumentError> {
+    if value.starts_with('-') {
+        return Err(ArgumentError(format!(
             "invalid {argument} {value:?}: git would treat it as an option; remove the leading \
              dash"
-        ))),
-        value => Ok(value),
+        )));
     }
+    Ok(value)
 }
 
 /// Fetches the SSH key at `url` into a temporary file that only the user who runs git can read.

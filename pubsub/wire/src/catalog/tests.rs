@@ -101,8 +101,9 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
 fn only_these_functions_are_read_only_but_not_strictly() {
     let expected = "
         archive.list file.check_file_meta file.get_source_sum file.source_list git.config_get
-        git.current_branch git.describe git.is_worktree git.list_branches git.list_tags
-        git.ls_remote git.remotes git.revision git.status git.version pip.freeze pip.is_installed
+        git.config_get_regexp git.current_branch git.describe git.diff git.is_worktree
+        git.list_branches git.list_tags git.ls_remote git.merge_base git.merge_tree git.remote_get
+        git.remotes git.rev_parse git.revision git.status git.version pip.freeze pip.is_installed
         pip.list pip.list_upgrades pip.version pkg.available_version pkg.latest_version
         pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available ssh.check_key_file
         ssh.recv_known_host_entries
@@ -199,13 +200,19 @@ fn these_parameters_need_the_grant_for_any_command() {
         cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template
         cmd.run_stderr:template cmd.run_stdout:template cmd.shell:template cp.get_dir:template
         cp.get_file:template file.check_managed_changes:template file.get_managed:template
-        pillar.data:pillar pillar.items:pillar pkg.install:sources state.apply:pillar
-        state.apply_plan:pillar state.deploy:pillar state.high:pillar state.highstate:pillar
-        state.plan:pillar state.request:pillar state.run_request:pillar state.show_highstate:pillar
-        state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
-        state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
-        state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
-        state.top:pillar
+        git.add:git_opts git.archive:git_opts git.branch:git_opts git.checkout:git_opts
+        git.clone:git_opts git.commit:git_opts git.diff:git_opts git.fetch:git_opts
+        git.init:git_opts git.init:template git.ls_remote:git_opts git.merge:git_opts
+        git.merge_base:git_opts git.pull:git_opts git.push:git_opts git.rebase:git_opts
+        git.reset:git_opts git.rev_parse:git_opts git.rm:git_opts git.stash:git_opts
+        git.submodule:git_opts git.symbolic_ref:git_opts git.tag:git_opts git.worktree_add:git_opts
+        git.worktree_prune:git_opts pillar.data:pillar pillar.items:pillar pkg.install:sources
+        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
+        state.highstate:pillar state.plan:pillar state.request:pillar state.run_request:pillar
+        state.show_highstate:pillar state.show_low_sls:pillar state.show_lowstate:pillar
+        state.show_sls:pillar state.show_states:pillar state.show_top:pillar state.single:pillar
+        state.sls:pillar state.sls_id:pillar state.template:pillar state.template_str:pillar
+        state.test:pillar state.top:pillar
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));

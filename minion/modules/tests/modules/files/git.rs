@@ -209,7 +209,7 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
 #[test]
 fn a_checkout_needs_a_revision_or_a_new_branch() {
     let (host, _) = upstream();
-    host.assert_call_fails("git.checkout /up", "argument rev is required unless opts has -b or -B");
+    host.assert_call_fails("git.checkout /up", "is required unless -b or -B in opts");
     host.call("git.checkout /up opts='-b new'");
     assert_eq!(host.call("git.current_branch /up"), "new");
 }
@@ -223,4 +223,97 @@ fn a_clone_follows_a_new_remote_with_another_history() {
     let url = format!("file://{}", host.real_path("/other"));
     host.assert_converges(LATEST, with(&clone, json!({"name": url, "force_reset": true})));
     assert_eq!(host.sh("cat w/f"), "new");
+}
+
+#[test]
+fn an_empty_repository_replaces_other_files_only_if_forced() {
+    let host = Sandbox::new("mkdir d; touch d/x");
+    let bare = json!({"name": "/d", "shared": 660});
+
+    host.assert_fails_unchanged("git.present", bare.clone(), "set force to empty it");
+    host.assert_converges("git.present", with(&bare, json!({"force": true})));
+    assert_eq!(
+        host.sh("git -C d config core.sharedRepository; ls d/x 2>/dev/null || true"),
+        "0660"
+    );
+
+    host.assert_converges("git.present", json!({"name": "/w", "bare": false}));
+}
+
+#[test]
+fn a_detached_clone_moves_between_tags_branches_and_commits() {
+    let (host, clone) = upstream();
+    let at = |rev: &str| with(&clone, json!({"rev": rev}));
+
+    host.assert_converges("git.detached", at("v1"));
+    assert_eq!(host.sh("cat w/f"), "1");
+
+    host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
+    host.assert_converges("git.detached", at("main"));
+    assert_eq!(host.sh("cat w/f; git -C w branch --show-current; echo mine >w/f"), "3");
+
+    host.assert_in_sync("git.detached", at("main"));
+    host.assert_fails("git.detached", at("nonesuch"), "No revision matching");
+    let old = at(&host.sh("git -C up rev-parse --short old"));
+    host.assert_converges("git.detached", with(&old, json!({"hard_reset": true})));
+    assert_eq!(host.sh("cat w/f"), "1");
+}
+
+#[test]
+fn an_update_is_reported_as_in_salt() {
+    let (host, clone) = upstream();
+    let shallow = with(&clone, json!({"depth": 1}));
+    host.assert_fails_unchanged(LATEST, shallow, "must be set to the name of a branch or tag");
+
+    assert!(host.assert_converges("git.cloned", clone.clone()).get("revision").is_none());
+    let missing = with(&clone, json!({"branch": "nonesuch"}));
+    host.assert_fails("git.cloned", missing, "Failed to change branch to 'nonesuch'");
+
+    host.sh(&format!("echo mine >w/f; cd up; echo 3 >f; {COMMIT}"));
+    let changes = host.assert_converges(LATEST, with(&clone, json!({"force_reset": true})));
+    assert!(changes.get("forced update").is_none(), "{changes}");
+}
+
+#[test]
+fn functions_edit_history_remotes_and_work_trees() {
+    let (host, clone) = upstream();
+    host.assert_converges(LATEST, clone);
+    let old = host.sh("git -C up rev-parse old");
+    let author = "'git_opts=-c user.name=a -c user.email=a.example'";
+
+    host.call(&format!("git.tag /up v2 message=two {author}"));
+    host.sh("echo mine >w/f");
+    for (line, expected) in [
+        ("git.fetch /w", json!({"new tags": ["v2"]})),
+        ("git.rev_parse /w HEAD opts=--abbrev-ref", json!("main")),
+        ("git.symbolic_ref /w HEAD", json!("refs/heads/main")),
+        ("git.merge_base /up main,old", json!(old)),
+        ("git.merge_base /up main,old is_ancestor=True", json!(false)),
+        ("git.merge_tree /up main old", json!("")),
+        ("git.diff /w opts=--name-only", json!("f")),
+        ("git.config_set a.b c cwd=/w", json!(["c"])),
+        ("git.config_set a.b d cwd=/w add=True", json!(["c", "d"])),
+        ("git.config_get_regexp ^a d /w", json!({"a.b": ["d"]})),
+        ("git.remote_set /w /a other push_url=/b", json!({"fetch": "/a", "push": "/b"})),
+        ("git.archive /w /w.tar", json!(true)),
+        ("git.submodule /w status", json!("")),
+    ] {
+        assert_eq!(host.call(line), expected, "{line}");
+    }
+    assert_eq!(host.sh("tar -xOf w.tar w/f"), "2");
+
+    host.call(&format!("git.stash /w {author}"));
+    host.call("git.rebase /w origin/main");
+    assert_eq!(host.call("git.rm /w f"), "rm 'f'");
+
+    host.call("git.worktree_add /w /next");
+    host.call("git.worktree_rm /next");
+    assert!(host.call("git.worktree_prune /w").to_string().contains("worktrees/next"));
+
+    host.assert_call_fails("git.worktree_rm /w", "is not a git worktree");
+    host.assert_call_fails("git.remote_get /w nonesuch", "The repository has no remote");
+    host.assert_call_fails("git.diff /w /etc/passwd f", "could lead outside the repository");
+    host.assert_call_fails("git.rebase /w opts=--exec=id", "unsupported option");
+    host.assert_call_fails("git.config_set a.b c", "argument required unless global=True");
+    host.assert_call_fails("git.config_set a.b c d /w", "Only one of 'value' and 'multivar'");
 }
