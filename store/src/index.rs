@@ -170,6 +170,8 @@ pub(crate) struct Index {
     pub(crate) pending: FairLimit<String>,
     /// The minion id of every ordinal (dense minion number) that was ever assigned.
     pub(crate) names: BTreeMap<Ordinal, MinionId>,
+    /// The ids of the accepted minions, by their spelling in lower case.
+    pub(crate) accepted_spellings: BTreeMap<String, MinionId>,
     /// The ordinals of the minions whose keys are accepted.
     pub(crate) accepted: RoaringBitmap,
     /// The open jobs. Add and remove jobs only with [`Index::put_open`] and [`Index::remove_open`],
@@ -219,6 +221,7 @@ impl Index {
             orphans_bytes_by: returns::orphans_bytes_by(kv)?,
             newest_job: meta::newest_job(kv)?,
             keys: BTreeMap::new(),
+            accepted_spellings: BTreeMap::new(),
             pending: FairLimit::default(),
             names: minion::all(kv)?.into_iter().collect(),
             accepted: RoaringBitmap::new(),
@@ -291,6 +294,7 @@ impl Index {
         }
         if let (KeyState::Accepted, Some(ordinal)) = (record.state, record.ordinal) {
             self.accepted.insert(ordinal.0);
+            self.accepted_spellings.insert(record.minion.as_str().to_ascii_lowercase(), record.minion.clone());
         }
         self.keys.insert(record.minion.clone(), record);
     }
@@ -301,6 +305,9 @@ impl Index {
         let record = self.keys.remove(minion)?;
         if record.state == KeyState::Pending {
             self.pending.release(record.source.as_ref());
+        }
+        if record.state == KeyState::Accepted {
+            self.accepted_spellings.remove(&minion.as_str().to_ascii_lowercase());
         }
         if let Some(ordinal) = record.ordinal {
             self.accepted.remove(ordinal.0);

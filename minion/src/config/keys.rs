@@ -21,7 +21,7 @@ saltern_config_loader::keys! {
             /// After you change the id, the minion's key must be accepted under the new id.
             #[key(
                 Text,
-                unset = "The id that is saved in `data_dir`, or else the host name in lower case.",
+                unset = "The id that is saved in `data_dir`, or else the host name.",
                 example = "web-1"
             )]
             id: String,

@@ -52,7 +52,7 @@ fn an_invalid_configuration_exits_with_78_and_one_error_line() {
         (valid.replace("master: localhost\n", ""), "no master is configured"),
         (valid.replace("ca_fingerprint", "#"), "ca_fingerprint is not set"),
         (valid.replace(PIN, "abc"), "64 hexadecimal digits"),
-        (valid.replace("id: a", "id: A"), "invalid minion id \"A\""),
+        (valid.replace("id: a", "id: a/b"), "invalid minion id \"a/b\""),
         (format!("{valid}log_level: 'a=b=c'\n"), "log_level"),
     ] {
         let output = run_with_config(root.path(), &yaml, &["run"]);

@@ -11,8 +11,10 @@ use std::str::FromStr;
 /// The reason why a string is not a valid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// The minion id is empty, too long or holds a character outside `a-z 0-9 . _ -`.
-    #[error("invalid minion id {0:?}; use 1 to 253 characters from a-z, 0-9, '.', '_' and '-'")]
+    /// The minion id is empty, too long or holds a character outside `A-Z a-z 0-9 . _ -`.
+    #[error(
+        "invalid minion id {0:?}; use 1 to 253 characters from A-Z, a-z, 0-9, '.', '_' and '-'"
+    )]
     Minion(String),
     /// The job id is not 20 decimal digits.
     #[error("invalid job id {0:?}: expected 20 digits (YYYYMMDDhhmmssffffff)")]
@@ -25,22 +27,21 @@ pub enum IdError {
     Request(String),
 }
 
-/// The id of a minion. It matches `[a-z0-9._-]{1,253}` and is neither `.` nor `..`. It is never
+/// The id of a minion. It matches `[A-Za-z0-9._-]{1,253}` and is neither `.` nor `..`. It is never
 /// used as a path.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]
-#[schemars(extend("pattern" = "^[a-z0-9._-]{1,253}$"))]
+#[schemars(extend("pattern" = "^[A-Za-z0-9._-]{1,253}$"))]
 pub struct MinionId(String);
 
 impl MinionId {
     /// Validates `text` as a minion id.
     ///
     /// Fails if `text` is empty, longer than 253 bytes, `.` or `..`, or has a character outside
-    /// `a-z 0-9 . _ -`. Upper case is rejected rather than converted, because two spellings of one
-    /// name would be two identities.
+    /// `A-Z a-z 0-9 . _ -`. Ids are case-sensitive.
     pub fn new(text: impl Into<String>) -> Result<Self, IdError> {
         let text = text.into();
-        let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let has_valid_length = (1..=MINION_ID_BYTES_MAX).contains(&text.len());
         if !has_valid_length || !text.bytes().all(allowed) || text == "." || text == ".." {
             let excerpt = text.chars().take(80).collect();
@@ -382,10 +383,10 @@ mod tests {
 
     #[test]
     fn minion_ids_are_validated_on_construction() {
-        for good in ["a", "web-1.example.org", "0", "a_b", &"x".repeat(253)] {
+        for good in ["a", "web-1.example.org", "Web-01", "0", "a_b", &"x".repeat(253)] {
             assert!(MinionId::new(good).is_ok(), "{good}");
         }
-        for bad in ["", ".", "..", "Web", "a/b", "a b", "ä", "a\0", "a\n", &"x".repeat(254)] {
+        for bad in ["", ".", "..", "a/b", "a b", "ä", "a\0", "a\n", &"x".repeat(254)] {
             assert!(MinionId::new(bad).is_err(), "{bad:?}");
             assert!(serde_json::from_value::<MinionId>(serde_json::json!(bad)).is_err(), "{bad:?}");
         }

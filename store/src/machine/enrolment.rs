@@ -172,6 +172,8 @@ fn redeem(
         .into());
     };
 
+    key::check_spellings(tx.index, [minion])?;
+
     let accepted_by = match &enrolment.grain {
         Some(grain) => format!("autosign_grains {grain}"),
         None => format!("enrolment token {}", enrolment.id),

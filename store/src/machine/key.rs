@@ -10,6 +10,8 @@
 //! # Invariants
 //!
 //! - A minion id has at most one key that is not denied.
+//! - No two accepted minions have ids that differ only in case. Grain targets ignore case, so such
+//!   a minion could get the jobs and the pillar that `G@id:…` gives to the other one.
 //! - A key gets an *ordinal*, the minion's number, when it is first accepted. Ordinals count up
 //!   from 1 without gaps and are never reused.
 //! - When a minion's key stops being accepted, the same log entry marks the minion as unreachable
@@ -27,6 +29,7 @@ use saltern_wire::crypto::{Fingerprint, PublicKey};
 use saltern_wire::key::{KeyRecord, KeyState};
 use saltern_wire::limits::DENIED_KEYS_PER_ID_MAX;
 use saltern_wire::{MinionId, Ordinal};
+use std::collections::BTreeMap;
 
 /// The name under which a minion key's acceptance is recorded, in place of a user's name, if the
 /// `auto_accept` setting accepted it.
@@ -34,8 +37,8 @@ const AUTO_ACCEPT: &str = "auto_accept";
 
 /// Applies a command on minion keys. The reply lists the keys that changed.
 ///
-/// Fails if there are too many pending or denied keys, if an enrolment command is rejected, or on a
-/// storage error.
+/// Fails if there are too many pending or denied keys, if an enrolment command is rejected, if ids
+/// differ only in case, or on a storage error.
 pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Reply, ApplyError> {
     let mut changed = Vec::new();
     match command {
@@ -47,6 +50,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, command: &KeyCommand) -> Result<Re
         }
         KeyCommand::Enrolment(command) => changed.extend(super::enrolment::apply(tx, command)?),
         KeyCommand::Accept { keys, by } => {
+            check_spellings(tx.index, keys.iter().map(|(minion, _)| minion))?;
             for (minion, fingerprint) in keys {
                 changed.extend(accept(tx, minion, fingerprint, by)?);
             }
@@ -96,7 +100,7 @@ fn submit(
     }
 
     // On both paths, `take_denied` removes an earlier denied record of this key, if there is one.
-    if tx.index.settings.auto_accept {
+    if tx.index.settings.auto_accept && check_spellings(tx.index, [minion]).is_ok() {
         take_denied(tx, minion, &record.fingerprint())?;
         set_key_state(tx, &mut record, KeyState::Accepted, AUTO_ACCEPT)?;
         return Ok(Some(record));
@@ -107,6 +111,30 @@ fn submit(
     put(tx, &record);
     tx.effects.push(Effect::Key { record: Box::new(record.clone()), deleted: false });
     Ok(Some(record))
+}
+
+/// Checks that the `minions` can be accepted together. Fails with `Invalid` if an id differs only in
+/// case from that of an accepted minion, or from another one in `minions`.
+pub(super) fn check_spellings<'a>(
+    index: &'a Index,
+    minions: impl IntoIterator<Item = &'a MinionId>,
+) -> Result<(), CommandError> {
+    let mut new_spellings = BTreeMap::new();
+    for minion in minions {
+        let lowercase = minion.as_str().to_ascii_lowercase();
+        let other = match index.accepted_spellings.get(&lowercase) {
+            Some(accepted) => accepted,
+            None => *new_spellings.entry(lowercase).or_insert(minion),
+        };
+
+        if other != minion {
+            return Err(CommandError::Invalid(format!(
+                "cannot accept minion {minion}, because its id differs from {other} only in case; \
+                 rename one of them, or delete its key"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that there is capacity for one more pending minion key from the address `source`.

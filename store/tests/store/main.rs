@@ -19,6 +19,7 @@ mod entry;
 mod environments;
 mod fixtures;
 mod grains;
+mod ids;
 mod kv;
 mod levels;
 mod logs;

@@ -222,13 +222,13 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
     Ok(config)
 }
 
-/// Derives a minion id from a host name by converting it to lower case and replacing each character
-/// that ids do not allow with `-`. Returns `None` if the result is not a valid id.
+/// Derives a minion id from a host name by replacing each character that ids do not allow with `-`.
+/// Returns `None` if the result is not a valid id.
 fn id_from_hostname(hostname: &str) -> Option<MinionId> {
     let sanitize =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
     let text: String =
-        hostname.trim().to_ascii_lowercase().chars().map(sanitize).take(253).collect();
+        hostname.trim().chars().map(sanitize).take(253).collect();
     MinionId::new(text).ok()
 }
 
@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn the_default_id_comes_from_the_host_name() {
-        assert_eq!(load_yaml("# nothing\n", &[]).expect("defaults").id.as_str(), "web-1.example");
+        assert_eq!(load_yaml("# nothing\n", &[]).expect("defaults").id.as_str(), "Web-1.Example");
     }
 
     #[test]
@@ -376,7 +376,7 @@ mod tests {
             ("master: 'a:b:c'\n", "invalid address"),
             ("master: 'a:99999'\n", "port"),
             ("master: 'a:99999'\n", "invalid master: "),
-            ("id: Web\n", "invalid minion id"),
+            ("id: web/1\n", "invalid minion id"),
             ("id: [\n", ":"),
             ("ca_fingerprint: abc\n", "64 hexadecimal digits"),
             ("data_dir: here\n", "absolute"),

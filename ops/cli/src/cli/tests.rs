@@ -81,7 +81,7 @@ fn invalid_command_lines_are_rejected_with_the_reason() {
         ("run * test.ping --ttl soon", ErrorKind::ValueValidation, "90s"),
         ("job show 123", ErrorKind::ValueValidation, "20 digits"),
         ("minion move --to m2", ErrorKind::MissingRequiredArgument, "MINION"),
-        ("minion show Web-A", ErrorKind::ValueValidation, "a-z"),
+        ("minion show web/a", ErrorKind::ValueValidation, "a-z"),
         ("cluster status --server http://m1", ErrorKind::ValueValidation, "TLS"),
         ("cluster status --ca-fingerprint abc", ErrorKind::ValueValidation, "64 hexadecimal"),
         ("cluster join-token --uses 0", ErrorKind::ValueValidation, "uses"),

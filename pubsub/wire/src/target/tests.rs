@@ -161,7 +161,7 @@ fn errors_give_the_position_and_a_remedy() {
         (Glob, "", &["the target is empty", "'*'"][..]),
         (Compound, "   ", &["empty"]),
         (List, ", ,", &["empty"]),
-        (List, "web-a,Web-B", &["position 7", "Web-B", "a-z"]),
+        (List, "web-a,web/b", &["position 7", "web/b", "a-z"]),
         (Grain, "os", &["\"os\"", "position 1", "os:Debian"]),
         (Compound, "web* and G@os", &["\"os\"", "position 12", "GRAIN:GLOB"]),
         (Regex, "web(", &["position 1", "unclosed group"]),
@@ -255,6 +255,24 @@ fn a_delimiter_reaches_a_key_that_contains_a_colon() {
     for (kind, delimiter) in [(TargetKind::Grain, ""), (TargetKind::Compound, "|")] {
         let error = with_delimiter(kind, delimiter).expect_err("it is invalid").to_string();
         assert!(error.contains("applies only to grain and pillar targets"), "{error}");
+    }
+}
+
+#[test]
+fn only_grain_targets_ignore_the_case_of_an_id() {
+    use TargetKind::{Glob, Grain, List, Regex};
+
+    for (kind, same_case, other_case) in [
+        (Glob, "Web-*", "web-*"),
+        (List, "Web-01", "web-01"),
+        (Regex, "Web", "web"),
+        (Grain, "id:Web-01", "id:web-01"),
+    ] {
+        let [same_case, other_case] = [same_case, other_case].map(|expression| {
+            let matcher = target(kind, expression).matcher(&NodeGroups::default(), &mut Budget::full());
+            selects(&matcher.expect(expression), "Web-01")
+        });
+        assert_eq!((same_case, other_case), (true, kind == Grain), "{kind:?}");
     }
 }
 
