@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// Returns the path of a Python interpreter with stock Salt installed. The Salt version is
 /// `SALTERN_SALT_VERSION`, or 3008 by default.
-fn salt_python() -> String {
+pub(super) fn salt_python() -> String {
     salt_python_for_version(&std::env::var("SALTERN_SALT_VERSION").unwrap_or("3008".into()))
 }
 
