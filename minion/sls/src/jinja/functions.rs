@@ -632,10 +632,22 @@ fn hash_text(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     digest(&algorithm, arguments.text(0, "instr")?.as_bytes())
 }
 
+/// Returns the matcher of the `match` functions.
+///
+/// On a master, Salt runs these functions with the master's own id, which ends in `_master`. Pillar
+/// files that mean the minion pass `minion_id`.
+fn function_matcher<'a>(scope: &CallScope<'a>) -> crate::matcher::Matcher<'a> {
+    let mut matcher = scope.renderer.matcher();
+    if scope.renderer.option("__role").as_str() == Some("master") {
+        matcher.id = "saltern_master".into();
+    }
+    matcher
+}
+
 /// Implements the functions such as `match.glob` and `match.grain`, which return whether a target
 /// matches the minion.
 fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let mut matcher = scope.renderer.matcher();
+    let mut matcher = function_matcher(scope);
 
     // The second positional argument is `delimiter` for grain and pillar matchers, and `minion_id`
     // for the others.
@@ -657,7 +669,7 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// Implements `match.search_by`. Returns the keys of `lookup`, once for each of their targets that
 /// matches the minion, or `None` if no target matches.
 fn match_search_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let mut matcher = scope.renderer.matcher();
+    let mut matcher = function_matcher(scope);
     let kind = arguments.text_or(1, "tgt_type", "compound");
     matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
 
@@ -720,7 +732,7 @@ fn first_match(
     arguments: &Arguments,
     positions: [usize; 4],
 ) -> Result<Option<Value>> {
-    let mut matcher = scope.renderer.matcher();
+    let mut matcher = function_matcher(scope);
     let kind = arguments.text_or(positions[0], "tgt_type", "compound");
     matcher.id = arguments.text_or(positions[1], "minion_id", &matcher.id);
     let over = arguments.truthy(positions[2], "merge");
