@@ -294,7 +294,8 @@ impl Index {
         }
         if let (KeyState::Accepted, Some(ordinal)) = (record.state, record.ordinal) {
             self.accepted.insert(ordinal.0);
-            self.accepted_spellings.insert(record.minion.as_str().to_ascii_lowercase(), record.minion.clone());
+            self.accepted_spellings
+                .insert(record.minion.as_str().to_ascii_lowercase(), record.minion.clone());
         }
         self.keys.insert(record.minion.clone(), record);
     }

@@ -236,7 +236,7 @@ impl Operator {
             let size_max = if self.workload.short_slots { 2 } else { 3 };
             let size = BatchSize::Minions(self.rng.random_range(1..=size_max));
             let wait_ms = self.rng.random_range(0..100);
-            Batch { size, wait_ms, failhard: false }
+            Batch { size, wait_ms, failhard: false, minions_min: 0 }
         });
 
         // The minions of a batch run one after another, so the job is made shorter. A slot is a

@@ -154,6 +154,10 @@ pub struct Batch {
     /// Whether the batch stops as soon as one minion fails.
     #[serde(default)]
     pub failhard: bool,
+    /// The number of targeted minions from which the job runs as a batch. With fewer minions, they
+    /// all run it at once.
+    #[serde(default)]
+    pub minions_min: u32,
 }
 
 /// The rules by which a batch job is handed out to its minions.

@@ -278,7 +278,10 @@ impl Jobs {
         let default_ttl_ms =
             if call.function == DEPLOY { DEPLOY_TTL_MS } else { tables.settings().job_ttl_ms };
         let ttl_ms = submit.ttl_ms.unwrap_or(default_ttl_ms);
-        let batch_policy = submit.batch.map(|batch| batch::policy(batch, ttl_ms));
+        let batch_policy = submit
+            .batch
+            .filter(|batch| targets.len() >= u64::from(batch.minions_min))
+            .map(|batch| batch::policy(batch, ttl_ms));
         let mut targets = submit
             .subset
             .map_or_else(|| targets.clone(), |number| batch::subset(&targets, number, request));

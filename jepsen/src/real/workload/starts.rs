@@ -73,6 +73,7 @@ pub(super) async fn run(context: WorkloadContext, number: u64) {
             size: BatchSize::Minions(BATCH_SIZE),
             wait_ms: 0,
             failhard: false,
+            minions_min: 0,
         });
 
         let expected_job = ExpectedJob {

@@ -4,5 +4,6 @@ pub mod api;
 mod demo;
 mod salt_differences;
 mod salt_workflows;
+mod targets;
 mod unix_socket;
 mod web_ui;

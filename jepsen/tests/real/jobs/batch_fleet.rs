@@ -210,7 +210,12 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
 
     // Run four rounds of 15 minions, and kill the leader once the second round has started.
     let size = "15".parse()?;
-    let batch = Batch { size, wait_ms: u64::try_from(BATCH_WAIT.as_millis())?, failhard: true };
+    let batch = Batch {
+        size,
+        wait_ms: u64::try_from(BATCH_WAIT.as_millis())?,
+        failhard: true,
+        minions_min: 0,
+    };
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.1)]);
     job.batch = Some(batch);
     job.subset = Some(SUBSET_SIZE);
@@ -238,7 +243,7 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
 
     // With `failhard`, a failing job starts at most two rounds and skips all other minions.
     let mut job = jobs::for_all("test.fail", &[]);
-    job.batch = Some(Batch { size, wait_ms: 0, failhard: true });
+    job.batch = Some(Batch { size, wait_ms: 0, failhard: true, minions_min: 0 });
     let view = jobs::run(&mut fleet.test_cluster.cluster.client(0), &job, SETTLE_TIMEOUT).await?;
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
     ensure!(
@@ -261,7 +266,7 @@ async fn batch_wait_and_failhard_are_honoured(fleet: &mut BatchFleet) -> anyhow:
 /// the peak concurrency.
 async fn pause_resume_and_kill_survive_the_leader(fleet: &mut BatchFleet) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.4)]);
-    job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false });
+    job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false, minions_min: 0 });
     let jid = jobs::submit(&mut fleet.test_cluster.cluster.client(0), &job).await?.jid;
     let name = jid.to_string();
     fleet.wait_for_starts(jid, BATCH_SIZE + 1).await?;

@@ -119,7 +119,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
 
 /// Builds a job that runs `script` on one minion at a time and records that in `log`.
 fn batch_of_one(log: &Path, script: &str) -> SubmitJobRequest {
-    let batch = Batch { size: BatchSize::Minions(1), wait_ms: 0, failhard: false };
+    let batch = Batch { size: BatchSize::Minions(1), wait_ms: 0, failhard: false, minions_min: 0 };
     SubmitJobRequest {
         batch: Some(batch),
         ..jobs::for_all("cmd.run", &[execution_log::record(log, script).into()])

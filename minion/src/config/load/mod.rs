@@ -227,8 +227,7 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
 fn id_from_hostname(hostname: &str) -> Option<MinionId> {
     let sanitize =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
-    let text: String =
-        hostname.trim().chars().map(sanitize).take(253).collect();
+    let text: String = hostname.trim().chars().map(sanitize).take(253).collect();
     MinionId::new(text).ok()
 }
 

@@ -162,7 +162,12 @@ impl ApplyArguments {
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         Ok(SubmitJobRequest {
             ttl_ms: self.queue.map(cast::millis),
-            batch: self.batch.map(|size| Batch { size, wait_ms: 0, failhard: self.failhard }),
+            batch: self.batch.map(|size| Batch {
+                size,
+                wait_ms: 0,
+                failhard: self.failhard,
+                minions_min: 0,
+            }),
             ..job_request(
                 self.target.target(self.expression.clone())?,
                 APPLY_PLAN,

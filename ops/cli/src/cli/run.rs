@@ -122,6 +122,7 @@ impl RunArguments {
                 size,
                 wait_ms: self.batch_wait.map_or(0, cast::millis),
                 failhard: self.failhard,
+                minions_min: 0,
             }),
             subset: self.subset,
         })
@@ -145,6 +146,14 @@ enum WaitEnd {
 ///
 /// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
+    if arguments.states != Highstate::default() && session.screen.format() != Format::Nested {
+        return Err(CliError::Usage(
+            "options such as --state-output apply only to the nested format; remove them, or \
+             remove --output"
+                .into(),
+        ));
+    }
+
     let submit = arguments.to_request()?;
     session.client.set_deadline(Duration::from_secs(arguments.timeout));
 

@@ -111,6 +111,17 @@ impl SaltFormat {
     }
 }
 
+/// Formats returns of `sys.doc` as Salt's `--doc` does: each name on a line, followed by its text. A
+/// function that several minions have is shown once.
+pub fn documentation<'a>(returns: impl IntoIterator<Item = &'a Value>) -> String {
+    let texts: BTreeMap<&String, &Value> =
+        returns.into_iter().filter_map(Value::as_object).flatten().collect();
+    texts
+        .iter()
+        .map(|(name, text)| format!("{}:\n{}\n\n", style::sanitize(name), plain(text)))
+        .collect()
+}
+
 /// Formats `value` as Python's `json.dumps` does, followed by a newline. A negative `indent` puts
 /// everything on one line.
 pub fn json(value: &Value, indent: i32) -> String {

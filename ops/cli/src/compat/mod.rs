@@ -5,9 +5,9 @@
 //! and exit codes, and talks to the masters through the same [`Session`] as `saltern` does. The
 //! module [`form`] formats values as Salt's outputters do, without any I/O.
 //!
-//! These commands have no configuration file. They use the masters in `SALTERN_SERVER` and the
-//! related variables, or else the socket of this machine's master. A Salt flag that Saltern does
-//! not support is never ignored. It is rejected with the explanation in its [`UnsupportedFlag`].
+//! These commands use the master that `--config-dir` configures, or the masters in `SALTERN_SERVER`
+//! and the related variables, or else the socket of this machine's master. A Salt flag that Saltern
+//! does not support is never ignored. It is rejected with the explanation in its [`UnsupportedFlag`].
 //!
 //! `ops/docs/reference/differences-from-salt.md` lists the intended differences from Salt. The
 //! tests read that page: the output must equal each transcript of stock Salt byte for byte, unless
@@ -15,6 +15,7 @@
 //!
 //! This module emulates only these five programs, and adds no commands of its own to them.
 
+mod config_dir;
 pub mod form;
 mod salt;
 mod salt_call;
@@ -101,7 +102,7 @@ pub struct UnsupportedFlag {
 /// The flags that all of Salt's programs accept and that Saltern supports in none of them.
 pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag {
-        flags: &["-c", "--config-dir", "--saltfile"],
+        flags: &["--saltfile"],
         instead: "Saltern does not read Salt's configuration; set SALTERN_SERVER to choose the \
                   masters",
     },
@@ -140,6 +141,10 @@ pub fn salt_command_from_path(program_path: &str) -> Option<SaltCommand> {
 /// Options that Salt's programs have in common.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CommonOptions {
+    /// The directory of Saltern's configuration. salt-call reads its minion.yaml. The other programs
+    /// connect to the socket that its master.yaml names
+    #[arg(short, long, value_name = "DIR")]
+    pub config_dir: Option<std::path::PathBuf>,
     /// The output format
     #[arg(
         long = "out",
@@ -269,6 +274,11 @@ impl CommonOptions {
     }
 }
 
+/// Returns the error for `--doc` with more than one name.
+fn too_many_doc_names() -> CliError {
+    CliError::Usage("You can only get documentation for one method at one time.".into())
+}
+
 /// An empty `saltern` command line, which is parsed only to read the global options from their
 /// environment variables.
 #[derive(Debug, Parser)]
@@ -279,12 +289,17 @@ struct EnvironmentGlobals {
 }
 
 /// Creates a client session with the masters that `SALTERN_SERVER` and the related environment
-/// variables name. `common` selects where output goes.
+/// variables name, unless `common` has a `--config-dir`. `common` also selects where output goes.
 fn session_from_environment(
     common: &CommonOptions,
     entropy: Arc<dyn Entropy>,
 ) -> Result<Session, CliError> {
-    let parsed = EnvironmentGlobals::try_parse_from(["saltern"]);
+    let mut words = vec!["saltern".to_owned()];
+    if let Some(dir) = &common.config_dir {
+        words.push(format!("--server={}", config_dir::master_address(dir)?));
+    }
+
+    let parsed = EnvironmentGlobals::try_parse_from(words);
     let EnvironmentGlobals { global } =
         parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
     Ok(Session::new(global.client(entropy)?, common.screen()?))

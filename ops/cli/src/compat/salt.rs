@@ -49,14 +49,6 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "pass each argument as a separate word on the command line",
     },
     UnsupportedFlag {
-        flags: &["--batch-safe-limit", "--batch-safe-size"],
-        instead: "use -b to run the job in batches",
-    },
-    UnsupportedFlag {
-        flags: &["-d", "--doc", "--documentation"],
-        instead: "run the function sys.doc instead",
-    },
-    UnsupportedFlag {
         flags: &["--start-event"],
         instead: "use `saltern job why JID MINION` to see whether a minion has started a job",
     },
@@ -91,10 +83,11 @@ pub const REFUSED: &[UnsupportedFlag] = &[
 pub struct Arguments {
     /// The minions to target: a glob of minion ids, unless a target option selects another kind of
     /// expression
-    #[arg(value_name = "target")]
-    expression: String,
+    #[arg(value_name = "target", required_unless_present = "doc")]
+    expression: Option<String>,
     /// The function to run, as module.function
-    function: String,
+    #[arg(required_unless_present = "doc")]
+    function: Option<String>,
     /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
     #[command(flatten)]
@@ -135,10 +128,20 @@ pub struct Arguments {
     show_jid: bool,
     /// Run on this many minions at a time: a number, or a percentage such as 10%
     #[arg(short, long, value_name = "BATCH", visible_alias = "batch-size")]
+    #[arg(value_parser = |size: &str| size.trim_start().parse::<BatchSize>())]
     batch: Option<BatchSize>,
     /// Wait this many seconds after a minion finishes before starting the next one
     #[arg(long, value_name = "BATCH_WAIT")]
     batch_wait: Option<f64>,
+    /// Run the job in batches if it targets at least this many minions
+    #[arg(long, value_name = "BATCH_SAFE_LIMIT", default_value_t = 0)]
+    batch_safe_limit: u32,
+    /// The size of the batches that --batch-safe-limit causes
+    #[arg(long, value_name = "BATCH_SAFE_SIZE", default_value = "8")]
+    batch_safe_size: BatchSize,
+    /// Show the documentation of a function or module, or of all functions
+    #[arg(short, long, visible_alias = "documentation")]
+    doc: bool,
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
@@ -153,6 +156,24 @@ impl AsRef<CommonOptions> for Arguments {
 }
 
 impl Arguments {
+    fn function(&self) -> &str {
+        self.function.as_deref().unwrap_or_default()
+    }
+
+    /// Turns `--doc [TARGET [NAME]]` into a call of `sys.doc`. Fails if there is more than one name.
+    fn expand_doc(&mut self) -> Result<(), CliError> {
+        let name = self.function.replace("sys.doc".into()).filter(|name| name != "sys.doc");
+        self.arguments.extend(name);
+        self.at_end = true;
+        if self.arguments.len() > 1 { Err(super::too_many_doc_names()) } else { Ok(()) }
+    }
+
+    /// Returns the number of minions from which a job without `--batch` runs in batches. As in Salt,
+    /// a limit of 1 is no limit.
+    fn safe_limit(&self) -> Option<u32> {
+        Some(self.batch_safe_limit).filter(|limit| *limit > 1 && self.batch.is_none())
+    }
+
     /// Builds the request body that submits the job. Fails if the target or `--batch-wait` is
     /// invalid.
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
@@ -163,22 +184,28 @@ impl Arguments {
             ))
         })?;
         let wait_ms = cast::millis(wait);
+        let safe_limit = self.safe_limit();
 
         Ok(SubmitJobRequest {
-            target: self.target.target(self.expression.clone())?,
-            function: self.function.clone(),
+            target: self.target.target(self.expression.as_deref().unwrap_or("*").to_owned())?,
+            function: self.function().to_owned(),
             arguments: Vec::new(),
             keywords: Map::new(),
             raw_arguments: self.arguments.clone(),
             ttl_ms: None,
-            batch: self.batch.map(|size| Batch { size, wait_ms, failhard: self.failhard }),
+            batch: self.batch.or(safe_limit.map(|_| self.batch_safe_size)).map(|size| Batch {
+                size,
+                wait_ms,
+                failhard: self.failhard,
+                minions_min: safe_limit.unwrap_or(0),
+            }),
             subset: self.subset,
         })
     }
 
     fn renderer(&self) -> SaltRenderer {
         SaltRenderer {
-            form: self.common.form().for_function(&self.function),
+            form: self.common.form().for_function(self.function()),
             batch: self.batch.is_some(),
             shows_missing: !self.hide_timeout,
         }
@@ -188,12 +215,16 @@ impl Arguments {
 /// Runs `salt`: submits the job and, unless `--async` is given, prints its returns.
 ///
 /// Returns the exit code: 0 if all minions succeeded, 1 if some failed, 2 if none matched, and 3 if
-/// some did not return.
+/// some did not return. If a minion fails in a batch, the exit code is the highest retcode.
 ///
 /// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
     // JSON output must be a single document, so it implies `--static`.
     arguments.at_end |= arguments.common.is_json();
+
+    if arguments.doc {
+        arguments.expand_doc()?;
+    }
 
     let submit = arguments.to_request()?;
     let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
@@ -214,6 +245,12 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     };
 
     let submitted: SubmittedJob = session.unwrap_response(response)?;
+    if arguments.safe_limit().is_some_and(|limit| submitted.targeted.len() >= limit as usize) {
+        arguments.batch = Some(arguments.batch_safe_size);
+        let notice = "\nNOTICE: Too many minions targeted, switching to batch execution.";
+        arguments.common.print_message(notice, session)?;
+    }
+
     let jid = submitted.jid;
     let result = wait_and_report(&arguments, submitted, session).await;
     result.inspect_err(|_| lookup::note_job_was_submitted(jid, "salt-run jobs.lookup_jid", session))
@@ -242,7 +279,7 @@ async fn wait_and_report(
         arguments.common.print_message(&format!("jid: {jid}"), session)?;
     }
 
-    let mut tally = Tally::new(arguments.function.clone(), submitted);
+    let mut tally = Tally::new(arguments.function().to_owned(), submitted);
     let followed =
         follow_job(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
 
@@ -397,7 +434,10 @@ fn print_final_report(
 ) -> Result<u8, CliError> {
     let renderer = arguments.renderer();
     let missing = tally.missing();
-    if arguments.at_end {
+    if arguments.doc && arguments.common.out.is_none() && tally.failures() == 0 {
+        let returns = tally.returns().values().map(|view| &view.value);
+        session.screen.write_data(&super::form::documentation(returns))?;
+    } else if arguments.at_end {
         session.screen.write_data(&renderer.format_all(tally))?;
     } else {
         session.screen.write_data(
@@ -411,7 +451,7 @@ fn print_final_report(
     if arguments.summary && arguments.common.out.is_none_or(|out| out == Outputter::Nested) {
         session.screen.write_data(&tally.summary())?;
     }
-    if tally.failures() > 0 || !missing.is_empty() {
+    if !renderer.batch && (tally.failures() > 0 || !missing.is_empty()) {
         session.screen.error("Minions returned with non-zero exit code")?;
     }
 
@@ -430,7 +470,10 @@ fn print_final_report(
         ))?;
     }
 
-    Ok(tally.exit_code())
+    // A retcode that does not fit into an exit code must not turn into success.
+    let retcode = tally.returns().values().map(|view| view.retcode).max().unwrap_or(0);
+    let batch_code = u8::try_from(retcode).ok().filter(|code| renderer.batch && *code > 0);
+    Ok(batch_code.unwrap_or_else(|| tally.exit_code()))
 }
 
 /// A formatter for the output of `salt`. It does no I/O, so that its output can be compared with
@@ -457,12 +500,8 @@ impl SaltRenderer {
         self.form.value(&map.into())
     }
 
-    /// Formats Salt's `Executing run on […]` line for minions that start in a batch. The result is
-    /// empty for outputters other than nested.
+    /// Formats Salt's `Executing run on […]` line for minions that start in a batch.
     fn format_batch_start(&self, minions: &[MinionId]) -> String {
-        if self.form.outputter != Outputter::Nested {
-            return String::new();
-        }
         let names: Value = minions.iter().map(|minion| Value::from(minion.as_str())).collect();
         format!("\nExecuting run on {}\n\n", saltern_wire::value::repr(&names))
     }

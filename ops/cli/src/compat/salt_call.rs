@@ -16,14 +16,6 @@ use std::process::Stdio;
 /// The flags of `salt-call` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
-        flags: &["-g", "--grains"],
-        instead: "run the function grains.items instead",
-    },
-    UnsupportedFlag {
-        flags: &["-d", "--doc", "--documentation"],
-        instead: "run the function sys.doc instead",
-    },
-    UnsupportedFlag {
         flags: &["-m", "--module-dirs", "--states-dir"],
         instead: "functions are built into the program, so there are no module directories; \
                   remove the option",
@@ -58,7 +50,8 @@ pub const REFUSED: &[UnsupportedFlag] = &[
 )]
 pub struct Arguments {
     /// The function to run, as module.function
-    function: String,
+    #[arg(required_unless_present_any = ["doc", "grains"])]
+    function: Option<String>,
     /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
     /// Do not contact a master; use this host's file_roots and pillar_roots
@@ -73,11 +66,38 @@ pub struct Arguments {
     /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
+    /// Show the documentation of a function or module, or of all functions
+    #[arg(short, long, visible_alias = "documentation")]
+    doc: bool,
+    /// Show the grains
+    #[arg(short, long, conflicts_with_all = ["function", "doc"])]
+    grains: bool,
+    /// Accepted for compatibility with scripts. In Salt it limits the wait for the master's
+    /// authentication, which the running minion has already done
+    #[arg(short, long, value_name = "SECONDS")]
+    timeout: Option<u64>,
     /// If the function fails, exit with its retcode instead of 1
     #[arg(long)]
     retcode_passthrough: bool,
     #[command(flatten)]
     common: CommonOptions,
+}
+
+impl Arguments {
+    /// Returns the function to run and its arguments. Fails if `--doc` has more than one name.
+    fn call(&self) -> Result<(String, Vec<String>), CliError> {
+        let function = self.function.clone().unwrap_or_default();
+        if self.grains {
+            Ok(("grains.items".into(), Vec::new()))
+        } else if !self.doc {
+            Ok((function, self.arguments.clone()))
+        } else if self.arguments.is_empty() {
+            // As in Salt, the name is a prefix.
+            Ok(("sys.doc".into(), vec![format!("{function}*")]))
+        } else {
+            Err(super::too_many_doc_names())
+        }
+    }
 }
 
 /// Runs `salt-call` by invoking `saltern-minion call`, and prints the result in the format that
@@ -88,12 +108,16 @@ pub struct Arguments {
 pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     let arguments =
         Arguments::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
+    let (function, function_arguments) = arguments.call()?;
     let mut screen = arguments.common.screen()?;
 
     // Translate Salt's flags into a command line for `saltern-minion call`.
     let program = minion_program();
     let mut command = tokio::process::Command::new(&program);
     command.arg("call").args(["--output", "json"]);
+    if let Some(dir) = &arguments.common.config_dir {
+        command.arg("--config").arg(super::config_dir::file(dir, "minion.yaml")?);
+    }
     if let Some(id) = &arguments.id {
         command.args(["--id", id]);
     }
@@ -107,7 +131,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     command.args(arguments.local.then_some("--local"));
     command.args(arguments.retcode_passthrough.then_some("--retcode-passthrough"));
     command.args(["--log-level", log_level(arguments.common.log_level.as_deref())]);
-    command.arg("--").arg(&arguments.function).args(&arguments.arguments);
+    command.arg("--").arg(&function).args(&function_arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
 
     // `Command::output` is avoided because it would capture stderr, which the operator must see.
@@ -127,13 +151,16 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     // Print the return value under the name `local`, as Salt does. A non-zero exit code marks it as
     // failed.
     match serde_json::from_slice::<Value>(&output.stdout) {
+        Ok(value) if arguments.doc && code == 0 => {
+            screen.write_data(&super::form::documentation([&value["local"]]))?;
+        }
         Ok(value) => {
-            screen.write_data(&arguments.common.form().for_function(&arguments.function).entry(
+            screen.write_data(&arguments.common.form().for_function(&function).entry(
                 "local",
                 &value["local"],
                 code != 0,
             ))?;
-            if let Some(hint) = bridge_hint(&arguments.function, &value["local"]) {
+            if let Some(hint) = bridge_hint(&function, &value["local"]) {
                 screen.note(&hint)?;
             }
         }

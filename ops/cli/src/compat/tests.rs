@@ -53,6 +53,13 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt -G os:Debian --subset 3 test.ping --no-color",
         "salt -C G@os:Debian test.ping --hide-timeout",
         "salt -E web-.* test.arg -1 -2.5 --force-color",
+        "salt -N web test.ping -c /etc/saltern",
+        "salt -S 10.0.0.0/8 test.ping --batch-safe-limit 10 --batch-safe-size 2",
+        "salt -P --delimiter % os%Deb.* test.ping",
+        "salt -d",
+        "salt-run -d",
+        "salt-call -t 5 test.ping",
+        "salt-call -g",
         "salt-key",
         "salt-key -L",
         "salt-key -l pre --out=json",
@@ -83,6 +90,7 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
         "salt-run",
         "salt -b 0 * test.ping",
         "salt-call",
+        "salt-call -g os",
     ] {
         assert!(parse(line).is_err(), "{line} should have been rejected");
     }
@@ -92,8 +100,8 @@ fn common_salt_command_lines_parse_and_invalid_ones_fail() {
 fn unsupported_salt_flag_is_rejected_with_advice() {
     for (line, flag, expected_advice) in [
         ("salt --return=mysql * test.ping", "--return", "jobs.lookup_jid"),
-        ("salt -N group1 test.ping", "-N", "-G"),
-        ("salt -c /etc/other * test.ping", "-c", "SALTERN_SERVER"),
+        ("salt -R %cluster test.ping", "-R", "-N"),
+        ("salt --saltfile=x * test.ping", "--saltfile", "SALTERN_SERVER"),
         ("salt-key --gen-keys=x", "--gen-keys", "own key"),
         ("salt-call --states-dir=x test.ping", "--states-dir", "built into the program"),
     ] {

@@ -10,6 +10,8 @@ use anstyle::Style;
 use clap::builder::BoolishValueParser;
 use saltern_wire::Value;
 use saltern_wire::catalog;
+use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The column at which the values of a state's fields begin.
 const INDENT: usize = 14;
@@ -72,6 +74,9 @@ pub struct Highstate {
     /// Add the percentages of succeeded and failed states to the summary
     #[arg(long, help_heading = "Output Options")]
     state_output_pct: bool,
+    /// Show the states of one ID that have the same result as one state, such as those from `names`
+    #[arg(long, help_heading = "Output Options")]
+    state_compress_ids: bool,
     /// Whether the job's function is in the `state` module. If such a function fails and returns a
     /// list, the list holds compile errors.
     #[arg(skip)]
@@ -88,6 +93,7 @@ struct ResultFilter([Option<&'static str>; 3]);
 
 /// The result of one state, parsed from a minion's return.
 struct ParsedState<'a> {
+    tag: &'a str,
     id: &'a str,
     name: &'a str,
     function: String,
@@ -145,7 +151,13 @@ impl Highstate {
             .iter()
             .find_map(|result| states.iter().find(|state| state.result == *result));
         let heading = paint_lines(worst.map_or(TEXT, ParsedState::style), &format!("{minion}:"));
-        let body: String = states.iter().map(|state| self.format_state(state)).collect();
+        let body: String = if self.state_compress_ids {
+            let merged = compress_ids(&states);
+            let merged = merged.iter().filter_map(|(tag, data)| ParsedState::parse(tag, data));
+            merged.map(|state| self.format_state(&state)).collect()
+        } else {
+            states.iter().map(|state| self.format_state(state)).collect()
+        };
         Some(heading + &body + &self.summary(minion, &states))
     }
 
@@ -289,7 +301,15 @@ impl<'a> ParsedState<'a> {
             .as_bool()
             .map_or("None", |succeeded| if succeeded { "True" } else { "False" });
         let changed = data["changes"].as_object().is_some_and(|changes| !changes.is_empty());
-        Some(Self { id, name, function: format!("{module}.{function}"), result, changed, data })
+        Some(Self {
+            tag,
+            id,
+            name,
+            function: format!("{module}.{function}"),
+            result,
+            changed,
+            data,
+        })
     }
 
     fn style(&self) -> Style {
@@ -360,6 +380,51 @@ impl<'a> ParsedState<'a> {
         };
         paint_lines(self.style(), &rows.join("\n")) + &changes
     }
+}
+
+/// Merges the `states` that have the same module, ID, SLS and result. Returns the tag and the data of
+/// each remaining state, in the order of the run.
+fn compress_ids(states: &[ParsedState<'_>]) -> Vec<(String, Value)> {
+    let mut groups: Vec<Vec<&ParsedState<'_>>> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for state in states {
+        let module = state.function.split('.').next();
+        let key = (module, state.id, state.data["__sls__"].as_str(), state.result);
+        let position = *positions.entry(key).or_insert(groups.len());
+        match groups.get_mut(position) {
+            Some(group) => group.push(state),
+            None => groups.push(vec![state]),
+        }
+    }
+
+    groups.iter().map(|group| merge_states(group)).collect()
+}
+
+/// Merges a group of states, which must not be empty, into the first one. The ID gets the number of
+/// states, the durations are added up, and the changes are listed by name.
+fn merge_states(group: &[&ParsedState<'_>]) -> (String, Value) {
+    let first = group[0];
+    let mut data = first.data.clone();
+    if group.len() == 1 {
+        return (first.tag.to_owned(), data);
+    }
+
+    let total_ms: f64 = group.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
+    data["duration"] = json!((total_ms * 1000.0).round() / 1000.0);
+
+    // As in Salt, the changes stay as they are if only the first state has any.
+    if group[1..].iter().any(|state| state.changed) {
+        let changed = group.iter().filter(|state| state.changed);
+        let changes: Value =
+            changed.map(|state| (state.name, state.data["changes"].clone())).collect();
+        data["changes"] = json!({ "compressed changes": changes });
+    }
+
+    let ParsedState { id, result, .. } = first;
+    let (module, function) = first.function.split_once('.').unwrap_or_default();
+    let sls = first.data["__sls__"].as_str().unwrap_or("None");
+    let name = format!("state_compressed_{sls}_{id}_{result}");
+    (format!("{module}_|-{id} ({})_|-{name}_|-{function}", group.len()), data)
 }
 
 /// Formats `label: text` with the label right-aligned, so that every line of `text` begins at

@@ -508,8 +508,12 @@ async fn salt_commands_explain_invalid_arguments() {
     // Each case gives the command line, the exit code (64 is a usage error, 2 means no match) and a
     // part of the message.
     for (line, code, message) in [
-        ("salt -N group * test.ping", 64, "does not support -N in Saltern: target minions"),
-        ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
+        ("salt -R %a test.ping", 64, "does not support -R in Saltern: range servers"),
+        ("salt -d * test.ping x", 64, "only get documentation for one method at one time"),
+        ("salt-run -d jobs.active x", 64, "only get documentation for one method at one time"),
+        ("salt-call -d test.ping x", 64, "only get documentation for one method at one time"),
+        ("salt-run -d jobs.act", 0, "jobs.active:\n    list the jobs"),
+        ("salt * test.ping -c /etc/other", 64, "has no master.yaml; Saltern does not read Salt's"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
         ("salt * test.ping --batch-wait=-1 -b 1", 64, "invalid --batch-wait -1"),
         ("salt -C web*\u{20}and test.ping", 64, "position"),

@@ -65,6 +65,28 @@ fn state_runs_are_printed_exactly_as_by_salt() {
 }
 
 #[test]
+fn the_states_of_one_id_are_merged_but_counted_separately() {
+    let state = |changes: Value| json!({"result": true, "changes": changes, "duration": 1.5, "__sls__": "web"});
+    let run = json!({
+        "file_|-old_|-/a_|-absent": state(json!({})),
+        "file_|-old_|-/b_|-absent": state(json!({"removed": "/b"})),
+    });
+
+    let outputter = Flags::parse_from(["salt", "--state-compress-ids"]).states;
+    let printed = strip_colors(&outputter.format_return("web", &run, false).expect("a run"));
+
+    for part in [
+        "ID: old (2)\n",
+        "Name: state_compressed_web_old_True\n",
+        "Duration: 3.0 ms",
+        "compressed changes:",
+        "Succeeded: 2 (changed=1)",
+    ] {
+        assert!(printed.contains(part), "{part}:\n{printed}");
+    }
+}
+
+#[test]
 fn control_characters_in_state_results_are_not_printed() {
     let bell = "\u{7}";
     let run = json!({

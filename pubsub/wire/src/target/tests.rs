@@ -269,7 +269,8 @@ fn only_grain_targets_ignore_the_case_of_an_id() {
         (Grain, "id:Web-01", "id:web-01"),
     ] {
         let [same_case, other_case] = [same_case, other_case].map(|expression| {
-            let matcher = target(kind, expression).matcher(&NodeGroups::default(), &mut Budget::full());
+            let matcher =
+                target(kind, expression).matcher(&NodeGroups::default(), &mut Budget::full());
             selects(&matcher.expect(expression), "Web-01")
         });
         assert_eq!((same_case, other_case), (true, kind == Grain), "{kind:?}");

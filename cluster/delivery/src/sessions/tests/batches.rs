@@ -12,7 +12,12 @@ async fn a_batch_job_is_offered_only_when_the_minion_has_a_slot() {
     let cluster = SessionTestCluster::new(2).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(1, "web-2").await;
-    let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
+    let batch = Some(Batch {
+        size: "1".parse().expect("a size"),
+        wait_ms: 0,
+        failhard: false,
+        minions_min: 0,
+    });
     let submit = SubmitJobRequest { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([120; 16]);
     let jid =
@@ -60,7 +65,12 @@ async fn a_slot_is_confirmed_only_to_the_minion_that_holds_it() {
     let cluster = SessionTestCluster::new(2).await;
     let (mut first, _) = cluster.join(0, "web-1").await;
     let (mut second, _) = cluster.join(1, "web-2").await;
-    let batch = Some(Batch { size: "1".parse().expect("a size"), wait_ms: 0, failhard: false });
+    let batch = Some(Batch {
+        size: "1".parse().expect("a size"),
+        wait_ms: 0,
+        failhard: false,
+        minions_min: 0,
+    });
     let submit = SubmitJobRequest { batch, ..submission("*", Some(60_000)) };
     let request = RequestId::from_bytes([121; 16]);
     let jid =

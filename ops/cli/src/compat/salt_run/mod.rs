@@ -27,10 +27,6 @@ pub const REFUSED: &[UnsupportedFlag] = &[
         instead: "masters have no grains; remove the option",
     },
     UnsupportedFlag {
-        flags: &["-d", "--doc", "--documentation"],
-        instead: "run `salt-run --help` to list the runners",
-    },
-    UnsupportedFlag {
         flags: &["-g", "--gather-job-timeout"],
         instead: "the masters already track which minions are connected; remove the option",
     },
@@ -92,13 +88,16 @@ pub const RUNNERS: &[(&str, &str)] = &[
 )]
 pub struct Arguments {
     /// The runner to execute, as module.function
-    #[arg(value_name = "runner")]
-    function: String,
+    #[arg(value_name = "runner", required_unless_present = "doc")]
+    function: Option<String>,
     /// Arguments for the runner; NAME=VALUE passes an argument by name
     arguments: Vec<String>,
     /// Ignored, since runners respond immediately; accepted so that existing scripts work
     #[arg(short, long, value_name = "TIMEOUT")]
     timeout: Option<u64>,
+    /// Show the documentation of a runner or module, or of all runners
+    #[arg(short, long, visible_alias = "documentation")]
+    doc: bool,
     /// Print only the result (this is the default)
     #[arg(long)]
     quiet: bool,
@@ -195,10 +194,20 @@ impl RunnerArguments {
 /// Fails if the runner is unknown, its arguments are invalid, a request to the masters fails, or
 /// the output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
+    let runner = arguments.function.clone().unwrap_or_default();
+    if arguments.doc && !arguments.arguments.is_empty() {
+        return Err(super::too_many_doc_names());
+    }
+    if arguments.doc && RUNNERS.iter().any(|(name, _)| name.starts_with(&runner)) {
+        let selected = RUNNERS.iter().filter(|(name, _)| name.starts_with(&runner));
+        let texts: Value = selected.map(|(name, about)| (*name, format!("    {about}"))).collect();
+        session.screen.write_data(&super::form::documentation([&texts]))?;
+        return Ok(0);
+    }
+
     let invocation =
-        Invocation::from_words_with_parameters(&arguments.function, ANY_TEXT, &arguments.arguments);
+        Invocation::from_words_with_parameters(&runner, ANY_TEXT, &arguments.arguments);
     let invocation = invocation.map_err(|error| CliError::Usage(error.to_string()))?;
-    let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
         let message = format!(
             "'{runner}' is not available; run `salt-run --help` to list the supported runners"
