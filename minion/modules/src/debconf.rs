@@ -1,16 +1,32 @@
-//! The `debconf.set` state, which stores answers to the configuration questions of Debian packages.
+//! The `debconf.*` states, which store answers to the configuration questions of Debian packages.
 //! Passwords never appear in a result or on a command line.
 
+use crate::limit::{Limit, other_template_engine, source_in_object_store};
+use crate::source::ContentSource;
 use crate::validate::{checked_line, checked_word};
 use crate::{
-    Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, parameters, python,
+    Args, ArgumentError, CheckOutcome, CheckResult, Host, StateFunction, StateResult, parameters,
+    python,
 };
 use saltern_wire::{Map, Value};
+use serde_json::json;
 
-pub(crate) const STATES: &[StateFunction] =
-    &[StateFunction::new("debconf.set", parameters!("name, data, **kwargs"), |host, args| {
+/// The features of Salt's `debconf` module that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::check(other_template_engine).of_states(&["debconf.set_file"]),
+    Limit::check(source_in_object_store).of_states(&["debconf.set_file"]),
+];
+
+pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new("debconf.set", parameters!("name, data, **kwargs"), |host, args| {
         CheckOutcome::or_missing_prerequisite(set(host, args))
-    })];
+    }),
+    StateFunction::new(
+        "debconf.set_file",
+        parameters!("name, source, template=None, context=None, defaults=None, saltenv=None"),
+        set_file,
+    ),
+];
 
 /// The output of `debconf-get-selections`. Each line has a package, a question, a type and a value,
 /// separated by tabs.
@@ -62,6 +78,38 @@ fn set(host: &Host, args: &Args) -> CheckResult {
         changes.into(),
         move |host| host.execute(&program),
     )
+}
+
+/// Checks the `debconf.set_file` state. As in Salt, every run loads the answers and reports no
+/// changes.
+fn set_file(host: &Host, args: &Args) -> CheckResult {
+    // Salt has no argument for the hash of this source.
+    let args = &args.clone().with("skip_verify", true);
+    let source = ContentSource::new(args.required_text("source")?, args.clone())?;
+    if let Some(problem) = source.missing_local_file(host) {
+        return CheckOutcome::missing_prerequisite(problem);
+    }
+
+    let answers = if args.non_empty("template").is_some() {
+        source.render(host, Map::new())?
+    } else {
+        source.fetch(host)?.bytes()?
+    };
+
+    let program = host.tool("debconf-set-selections").stdin(String::from_utf8_lossy(&answers));
+    let predicted = StateResult::new("Debconf selections would have been set.", json!({}));
+    CheckOutcome::may_change(predicted, move |host| {
+        // debconf quotes a line that it cannot parse, and that line may hold a password.
+        let output = host.run(&program)?;
+        if output.retcode == 0 {
+            return Ok(StateResult::unchanged("Debconf selections were set."));
+        }
+        Ok(StateResult::failure(format!(
+            "Unable to set debconf selections from file (exit code {}); test the file with \
+             `debconf-set-selections --checkonly`",
+            output.retcode
+        )))
+    })
 }
 
 /// Validates one entry of the argument `data`, and returns it as `[question, type, value]`.

@@ -91,9 +91,13 @@ fn gem_command(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     };
 
     let program_at = |path: &str| Program::new(host.path(path).to_string_lossy());
+    let mut runas = user;
     let program = if let Some(gem_bin) = args.non_empty_line("gem_bin")? {
         Program::new(gem_bin)
     } else if let Some(rvm) = rvm_paths.into_iter().find(|rvm| host.is_file(rvm)) {
+        if runas.is_none() {
+            runas = host.tree().option("rvm.runas")?.as_ref().map(python::text);
+        }
         program_at(&rvm).args([ruby.as_deref().unwrap_or("default"), "do", "gem"])
     } else if host.is_file(format!("{rbenv_root}/bin/rbenv")) {
         let exec = program_at(&format!("{rbenv_root}/bin/rbenv")).args(["exec", "gem"]);
@@ -102,5 +106,5 @@ fn gem_command(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         host.tool("gem")
     };
 
-    Ok(program.runas(user))
+    Ok(program.runas(runas))
 }

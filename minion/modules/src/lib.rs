@@ -113,6 +113,7 @@ const FUNCTIONS: &[&[Function]] = &[
     hosts::FUNCTIONS,
     http::FUNCTIONS,
     ini::FUNCTIONS,
+    mount::FUNCTIONS,
     network::FUNCTIONS,
     pip::FUNCTIONS,
     pkg::FUNCTIONS,

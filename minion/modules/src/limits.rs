@@ -10,11 +10,17 @@ const LIMITS: &[&[Limit]] = &[
     crate::archive::LIMITS,
     crate::cmd::LIMITS,
     crate::cron::LIMITS,
+    crate::debconf::LIMITS,
+    crate::docker::LIMITS,
     crate::environ::LIMITS,
     crate::file::LIMITS,
     crate::git::LIMITS,
     crate::http::LIMITS,
+    crate::mount::LIMITS,
+    crate::mysql::LIMITS,
+    crate::pip::LIMITS,
     crate::pkg::LIMITS,
+    crate::service::LIMITS,
     crate::slsutil::LIMITS,
 ];
 

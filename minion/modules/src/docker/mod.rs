@@ -15,7 +15,27 @@ mod settings;
 mod values;
 
 use crate::server_state;
-use saltern_host::{CheckOutcome, StateFunction, parameters};
+use saltern_host::{CheckOutcome, Limit, StateFunction, parameters, python};
+
+/// The features of Salt's Docker states that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::options(&["docker.machine"]).of_states(&["docker_*"]),
+    Limit::options(&["docker.compare_container_networks"]).of_states(&["docker_container.running"]),
+    Limit::check(|query| {
+        let url = python::text(&query.option("docker.url").filter(python::is_true)?);
+        (!url.starts_with("unix://")).then(|| "a docker.url that is not a Unix socket".to_owned())
+    })
+    .of_states(&["docker_*"]),
+    Limit::check(|query| {
+        query
+            .option("docker.version")
+            .filter(|version| python::is_true(version) && *version != "auto")?;
+        Some("a fixed API version in docker.version".to_owned())
+    })
+    .of_states(&["docker_*"]),
+    Limit::arguments(&["insecure_registry"]).of_states(&["docker_image.present"]),
+    Limit::arguments(&["timeout"]).of_states(&["docker_container.stopped"]),
+];
 
 /// The Docker states.
 pub const STATES: &[StateFunction] = &[

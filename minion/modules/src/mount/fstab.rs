@@ -1,6 +1,6 @@
 //! Parses and edits the entries of fstab(5). Lines that a state does not manage are left unchanged.
 
-use crate::validate::join_lines;
+use crate::validate::{checked_line, join_lines};
 use crate::{Args, ArgumentError};
 
 /// The names that the `match_on` argument uses for the fields of an entry, in file order.
@@ -24,6 +24,26 @@ pub(super) struct FstabEntry {
 }
 
 impl FstabEntry {
+    /// Builds the entry for `mount_point` from the arguments `device`, `fstype`, `opts`, `dump` and
+    /// `pass_num`. Fails if one of them is missing or malformed.
+    pub(super) fn from_args(args: &Args, mount_point: String) -> Result<Self, ArgumentError> {
+        let options = checked_line("opts", &args.items("opts")?.join(","))?;
+        let device = args
+            .non_empty_line("device")?
+            .ok_or_else(|| ArgumentError("missing required argument device".into()))?;
+        Ok(Self {
+            device: unescaped(&device),
+            mount_point: unescaped(&mount_point),
+            fstype: args.word("fstype", "._-,")?,
+            options: if options.is_empty() { "defaults" } else { &options }
+                .split(',')
+                .map(unescaped)
+                .collect(),
+            dump: args.integer("dump")?.unwrap_or(0),
+            pass_num: args.integer("pass_num")?.unwrap_or(0),
+        })
+    }
+
     /// Parses a line of fstab. Returns `None` for a comment, a blank line or a malformed entry.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields =
@@ -84,6 +104,20 @@ impl FstabEntry {
         })
     }
 
+    /// Works like [`Self::upsert_into`], but with the words of `mount.set_fstab` ("new" or
+    /// "change"). With the argument `not_change`, an existing entry stays as it is.
+    pub(super) fn set_in(
+        &self,
+        text: &str,
+        args: &Args,
+    ) -> Result<Option<(String, &'static str)>, ArgumentError> {
+        Ok(match self.upsert_into(text, args)? {
+            Some((_, "update")) if args.flag("not_change", false)? => None,
+            Some((text, "update")) => Some((text, "change")),
+            other => other,
+        })
+    }
+
     /// Returns the indexes of the fields that identify this entry in fstab, from the `match_on`
     /// argument. The default is the device, or the mount point for a file system that can be
     /// mounted several times.
@@ -133,6 +167,18 @@ impl FstabEntry {
         let [device, name, fstype, options, dump, pass_num] = self.fields();
         format!("{device}\t\t{name}\t{fstype}\t{options}\t{dump} {pass_num}")
     }
+}
+
+/// Returns the fstab content `text` without the entries for `mount_point`, or `None` if it has
+/// none. If `device` is given, only the entries of that device are removed.
+pub(super) fn without(text: &str, mount_point: &str, device: Option<&str>) -> Option<String> {
+    let is_unwanted = |line: &str| {
+        FstabEntry::parse(line).is_some_and(|entry| {
+            entry.is_at(mount_point) && device.is_none_or(|device| device == entry.device)
+        })
+    };
+    let has_entry = text.lines().any(is_unwanted);
+    has_entry.then(|| join_lines(text.lines().filter(|line| !is_unwanted(line))))
 }
 
 /// Decodes the escaped spaces and tabs in an fstab field, or in an argument that is written like

@@ -1,23 +1,48 @@
-//! The `mount.*` states, which manage mounted file systems and their entries in fstab.
+//! The `mount.*` states and functions, which manage mounted file systems, swap space and their
+//! entries in fstab.
 //!
-//! fstab is changed last, so an entry that cannot be mounted never blocks the next boot. A mounted
+//! The states that mount change fstab last, so an entry that cannot be mounted never blocks the
+//! next boot. `mount.fstab_present` is the exception, because the entry is its purpose. A mounted
 //! file system is not unmounted in favour of a device that does not exist. A busy file system is
 //! never detached.
 
 mod active;
+mod entries;
 mod fstab;
+mod functions;
+mod swap;
+
+pub(crate) use functions::FUNCTIONS;
 
 use crate::file::{Ownership, absolute_path_arg};
-use crate::validate::{checked_line, join_lines};
+use crate::validate::checked_line;
 use crate::{
-    Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program, StateFunction,
-    parameters,
+    Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Limit, Program,
+    StateFunction, parameters,
 };
 use active::ActiveMount;
-use fstab::{FstabEntry, unescaped};
+use fstab::FstabEntry;
 use serde_json::json;
 
+/// The features of Salt's `mount` module that are not built in.
+pub(crate) const LIMITS: &[Limit] =
+    &[Limit::arguments(&["util"]).of_functions(&["mount.mount", "mount.umount"])];
+
 pub(crate) const STATES: &[StateFunction] = &[
+    StateFunction::new(
+        "mount.fstab_absent",
+        parameters!("name, fs_file, mount_by=None, config='/etc/fstab'"),
+        entries::absent,
+    ),
+    StateFunction::new(
+        "mount.fstab_present",
+        parameters!(
+            "name, fs_file, fs_vfstype, fs_mntops='defaults', fs_freq=0, fs_passno=0, \
+             mount_by=None, config='/etc/fstab', mount=True, match_on='auto', not_change=False, \
+             fs_mount=True"
+        ),
+        entries::present,
+    ),
     StateFunction::new(
         "mount.mounted",
         parameters!(
@@ -31,6 +56,11 @@ pub(crate) const STATES: &[StateFunction] = &[
         mounted,
     )
     .on_watch(remount_on_watch),
+    StateFunction::new(
+        "mount.swap",
+        parameters!("name, persist=True, config='/etc/fstab'"),
+        swap::check,
+    ),
     StateFunction::new(
         "mount.unmounted",
         parameters!("name, device=None, config='/etc/fstab', persist=False, user=None, **kwargs"),
@@ -167,13 +197,10 @@ fn unmounted(host: &Host, args: &Args) -> CheckResult {
     }
 
     let (fstab_path, fstab) = read_fstab(host, args)?;
-    let is_matching = |entry: FstabEntry| {
-        entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device)
-    };
-    let should_remove = |line: &str| FstabEntry::parse(line).is_some_and(is_matching);
-    if args.flag("persist", false)? && fstab.lines().any(should_remove) {
-        steps.fstab =
-            Some((fstab_path, join_lines(fstab.lines().filter(|line| !should_remove(line)))));
+    if args.flag("persist", false)?
+        && let Some(text) = fstab::without(&fstab, &name, device.as_deref())
+    {
+        steps.fstab = Some((fstab_path, text));
         changes["persist"] = json!("purged");
     }
     if changes == json!({}) {
@@ -185,21 +212,8 @@ fn unmounted(host: &Host, args: &Args) -> CheckResult {
 
 /// Builds the desired fstab entry from the state's arguments.
 fn desired_entry(host: &Host, args: &Args) -> Result<FstabEntry, FunctionError> {
-    let options = checked_line("opts", &args.items("opts")?.join(","))?;
-    let device = args
-        .non_empty_line("device")?
-        .ok_or_else(|| crate::ArgumentError("missing required argument device".into()))?;
-    Ok(FstabEntry {
-        device: unescaped(&device),
-        mount_point: checked_line("name", &absolute_path_arg(host, args, "name")?)?,
-        fstype: args.word("fstype", "._-,")?,
-        options: if options.is_empty() { "defaults" } else { &options }
-            .split(',')
-            .map(unescaped)
-            .collect(),
-        dump: args.integer("dump")?.unwrap_or(0),
-        pass_num: args.integer("pass_num")?.unwrap_or(0),
-    })
+    let mount_point = checked_line("name", &absolute_path_arg(host, args, "name")?)?;
+    Ok(FstabEntry::from_args(args, mount_point)?)
 }
 
 /// Returns the path and the text of the fstab file. The path is the `config` argument, which

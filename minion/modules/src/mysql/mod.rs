@@ -7,7 +7,20 @@ mod grants;
 mod user;
 
 use crate::server_state;
-use saltern_host::{StateFunction, parameters};
+use saltern_host::{Limit, StateFunction, parameters};
+
+/// The features of Salt's MySQL states that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::arguments(&["client_flags", "connection_conv"]).of_states(&["mysql_*"]),
+    Limit::options(&["mysql.conv"]).of_states(&["mysql_*"]),
+    Limit::check(|query| {
+        // Saltern uses the column that every supported server has.
+        let column =
+            query.text("password_column").filter(|name| name != "authentication_string")?;
+        Some(format!("the password column '{column}'"))
+    })
+    .of_states(&["mysql_user.present"]),
+];
 
 /// The MySQL states.
 pub const STATES: &[StateFunction] = &[

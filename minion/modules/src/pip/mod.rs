@@ -19,9 +19,22 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::host::cannot;
-use crate::{Access, Args, ArgumentError, FunctionError, Host, Program};
+use crate::limits::COMMAND_ARGUMENTS;
+use crate::{Access, Args, ArgumentError, FunctionError, Host, Limit, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
+
+/// The features of Salt's `pip` and `virtualenv` modules that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::check(|query| {
+        let mut names = query.args.keywords().keys().map(String::as_str);
+        let is_for_command = |name: &str| name == "env" || COMMAND_ARGUMENTS.contains(&name);
+        let name = names.find(|name| is_for_command(name) && query.text(name).is_some())?;
+        Some(format!("the argument '{name}' of {}", query.function))
+    })
+    .of_states(&["pip.installed", "virtualenv.managed"]),
+    Limit::arguments(&["symlinks", "upgrade", "pip"]).of_states(&["virtualenv.managed"]),
+];
 
 /// Python package versions by package name.
 type Packages = BTreeMap<String, String>;

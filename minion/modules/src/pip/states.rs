@@ -1,12 +1,13 @@
-//! The `pip.installed` and `pip.removed` states.
+//! The `pip.*` states.
 
 use super::functions::uninstall;
 use super::requirements::{InstallRequest, specifiers};
-use super::{Pip, version_of};
+use super::{Pip, packages_from_json, parse, version_of};
 use crate::{
-    Args, CheckOutcome, CheckResult, Host, HostMut, StateFunction, StateResult, parameters,
+    Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, StateFunction, StateResult,
+    parameters,
 };
-use saltern_wire::Value;
+use saltern_wire::{Map, Value};
 use serde_json::json;
 
 pub(crate) const STATES: &[StateFunction] = &[
@@ -34,6 +35,11 @@ pub(crate) const STATES: &[StateFunction] = &[
         check: removed,
         watch: None,
     },
+    StateFunction::new(
+        "pip.uptodate",
+        parameters!("name, bin_env=None, user=None, cwd=None, use_vt=False"),
+        |host, args| CheckOutcome::or_missing_prerequisite(uptodate(host, args)),
+    ),
 ];
 
 const UNCHANGED: &str = "All specified packages are already installed";
@@ -109,4 +115,41 @@ fn removed(host: &Host, args: &Args) -> CheckResult {
             Ok(StateResult::new("Package was successfully removed.", changes))
         },
     )
+}
+
+/// Checks the `pip.uptodate` state. The change upgrades each outdated package separately, so that
+/// one failure does not hold back the others.
+fn uptodate(host: &Host, args: &Args) -> CheckResult {
+    let pip = Pip::from_args(host, args)?;
+    let listed = parse(&host.output(&pip.command("list --outdated --format=json"))?)?;
+    let outdated = packages_from_json(&listed, "/name", "/latest_version");
+    if outdated.is_empty() {
+        return CheckOutcome::in_sync("System is already up-to-date.");
+    }
+
+    let before = pip.installed(host)?;
+    let change = move |name: &str, new: &str| {
+        let old = before.get(name).map_or("", String::as_str);
+        (old != new).then(|| (name.to_owned(), json!({"old": old, "new": new})))
+    };
+    let predicted: Map = outdated.iter().filter_map(|(name, new)| change(name, new)).collect();
+
+    let predicted = StateResult::new("System update will be performed", predicted);
+    CheckOutcome::needs_change(predicted, move |host| {
+        let mut errors = Vec::new();
+        for name in outdated.keys() {
+            let upgrade = pip.command("install --upgrade --").arg(name);
+            errors.extend(host.execute(&upgrade).err().as_ref().map(FunctionError::to_string));
+        }
+
+        let after = pip.installed(host)?;
+        let changes: Map = after.iter().filter_map(|(name, new)| change(name, new)).collect();
+        Ok(if errors.is_empty() {
+            // Salt nests the whole result of its function `pip.upgrade` here.
+            let changes = json!({"changes": changes, "result": true, "comment": ""});
+            StateResult::new("Upgrade successful.", changes)
+        } else {
+            StateResult::new(errors.join("\n"), changes).failed()
+        })
+    })
 }

@@ -3,9 +3,10 @@
 
 use super::Pip;
 use super::requirements::{InstallRequest, specifiers};
+use crate::limit::Layer;
 use crate::{
     Access, Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Program,
-    StateFunction, StateResult, parameters,
+    StateFunction, StateResult, parameters, python,
 };
 use serde_json::json;
 
@@ -111,28 +112,42 @@ fn creation_command(
     clears: bool,
     args: &Args,
 ) -> Result<Program, FunctionError> {
+    let configured = [Layer::Pillar, Layer::Config]
+        .into_iter()
+        .find_map(|layer| host.tree().setting(layer, "venv_bin").filter(python::is_true));
+    let venv_bin = args.non_empty_line("venv_bin")?.or(configured.as_ref().map(python::text));
+    let mut interpreter = args.non_empty_line("python")?;
+
     // Prefer the `virtualenv` program. `None` means that Python's own `venv` module is used
     // instead.
-    let virtualenv = match args.non_empty_line("venv_bin")? {
-        Some(executable) => {
-            (!matches!(executable.as_str(), "venv" | "pyvenv")).then(|| Program::new(executable))
+    let virtualenv = match venv_bin {
+        Some(name) if matches!(name.as_str(), "venv" | "pyvenv") => None,
+        Some(path) if is_interpreter(&path) => {
+            interpreter = interpreter.or(Some(path));
+            None
         }
+        Some(executable) => Some(Program::new(executable)),
         None => host.has_tool("virtualenv").then(|| host.tool("virtualenv")),
     };
 
-    let program =
-        match virtualenv {
-            Some(virtualenv) => virtualenv
-                .args(args.options(&[
-                    ("python", "--python"),
-                    ("extra_search_dir", "--extra-search-dir"),
-                ])?)
-                .args(args.switches(&[("never_download", "--never-download")])?),
-            None => args
-                .non_empty_line("python")?
-                .map_or_else(|| host.tool("python3"), Program::new)
-                .args(["-m", "venv"]),
-        };
+    let mut options = args.options(&[("extra_search_dir", "--extra-search-dir")])?;
+    let never_download = args.switches(&[("never_download", "--never-download")])?;
+    options.extend(never_download.into_iter().map(String::from));
+
+    let program = match virtualenv {
+        Some(virtualenv) => virtualenv.args(args.options(&[("python", "--python")])?).args(options),
+        None if options.is_empty() => {
+            interpreter.map_or_else(|| host.tool("python3"), Program::new).args(["-m", "venv"])
+        }
+        None => {
+            return Err(ArgumentError(
+                "Python's venv module supports neither extra_search_dir nor never_download; remove \
+                 them, or set venv_bin to virtualenv"
+                    .into(),
+            )
+            .into());
+        }
+    };
 
     // `path_arg` adds `dir` as an argument, and `uses` only declares a path. `Access::Execute` says
     // that code runs from the path, so root refuses it if another user can change it.
@@ -144,4 +159,10 @@ fn creation_command(
         .uses(args.non_empty_line("python")?.filter(|python| python.contains('/')), Access::Execute)
         .uses(args.texts("extra_search_dir")?, Access::Execute)
         .runas(args.non_empty_line("user")?))
+}
+
+/// Returns whether `path` names a Python interpreter, such as `/usr/bin/python3.12`.
+fn is_interpreter(path: &str) -> bool {
+    let file = path.rsplit('/').next().unwrap_or(path);
+    matches!(file.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'), "python" | "pypy")
 }

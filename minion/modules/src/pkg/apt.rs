@@ -112,7 +112,7 @@ impl PackageProvider for Apt {
             return Ok(Map::new().into());
         }
 
-        let update = configured_environment(host, "aptpkg", host.tool("apt-get -q update"))?
+        let update = configured_environment(host, "aptpkg", host.tool("apt-get -q update"))
             .args(args.switches(&[("failhard", "--error-on=any")])?);
 
         // Report each index as Salt does: true if fetched, false on error, null if unchanged. A
@@ -344,7 +344,7 @@ fn run_transaction(host: &HostMut, transaction: Program, args: &Args) -> Result<
 
     // Runs a program with all prompts switched off. The state's `env` takes precedence.
     let run = |program: Program| {
-        let unattended = configured_environment(host, "aptpkg", program)?
+        let unattended = configured_environment(host, "aptpkg", program)
             .env("DEBIAN_FRONTEND", "noninteractive")
             .env("APT_LISTBUGS_FRONTEND", "none")
             .env("APT_LISTCHANGES_FRONTEND", "none")

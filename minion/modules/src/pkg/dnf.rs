@@ -239,7 +239,7 @@ fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let settings = args.items("setopt")?;
     let args = &args.with("setopt", settings);
 
-    Ok(configured_environment(host, "yumpkg", host.tool("dnf --quiet --assumeyes"))?
+    Ok(configured_environment(host, "yumpkg", host.tool("dnf --quiet --assumeyes"))
         .args(args.options(OPTIONS)?)
         .args(args.switches(SWITCHES)?)
         .args(is_download_only(args)?.then_some("--downloadonly")))

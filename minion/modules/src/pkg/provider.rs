@@ -1,6 +1,7 @@
 //! The interface between the `pkg.*` functions and a package manager.
 
 use super::version::VersionScheme;
+use crate::limit::Layer;
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput, python};
 use saltern_wire::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -272,18 +273,16 @@ fn lacks(feature: &str) -> FunctionError {
 
 /// Adds the variables to `program` that the setting `system-environment` has for the module `pkg`,
 /// or for `module`, which is Salt's name for the provider.
-pub(super) fn configured_environment(
-    host: &Host,
-    module: &str,
-    mut program: Program,
-) -> Result<Program, FunctionError> {
-    let setting = host.tree().option("system-environment")?.unwrap_or_default();
-    for module in ["pkg", module] {
-        for (name, value) in setting["modules"][module]["_"].as_object().into_iter().flatten() {
-            program = program.env(name, python::text(value));
+pub(super) fn configured_environment(host: &Host, module: &str, mut program: Program) -> Program {
+    for layer in [Layer::Config, Layer::Pillar] {
+        let setting = host.tree().setting(layer, "system-environment").unwrap_or_default();
+        for module in ["pkg", module] {
+            for (name, value) in setting["modules"][module]["_"].as_object().into_iter().flatten() {
+                program = program.env(name, python::text(value));
+            }
         }
     }
-    Ok(program)
+    program
 }
 
 /// Runs a package manager, and retries once a second while another process holds its lock. Fails

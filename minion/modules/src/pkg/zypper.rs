@@ -9,6 +9,7 @@ use super::provider::{
 };
 use super::rpm;
 use super::version::VersionScheme;
+use crate::limit::Layer;
 use crate::{Args, FunctionError, Host, HostMut, Program, ProgramOutput, python};
 use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
@@ -47,9 +48,9 @@ impl PackageProvider for Zypper {
 
     /// Runs `zypper refresh`, and returns for each repository whether its index was rebuilt.
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
-        let settings = host.tree().option("zypper")?.unwrap_or_default();
-        let is_forced = settings.get("refreshdb_force").is_none_or(python::is_true);
-        let refresh = zypper(host)?
+        let setting = host.tree().setting(Layer::Pillar, "zypper:refreshdb_force");
+        let is_forced = setting.as_ref().is_none_or(python::is_true);
+        let refresh = zypper(host)
             .args(args.switches(&[("gpgautoimport", "--gpg-auto-import-keys")])?)
             .arg("refresh")
             .args(is_forced.then_some("--force"))
@@ -181,7 +182,7 @@ impl PackageProvider for Zypper {
         _: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
-        let remove = zypper(host)?.args(["--no-refresh", "--quiet", "remove"]).args(names);
+        let remove = zypper(host).args(["--no-refresh", "--quiet", "remove"]).args(names);
         execute(host, &remove, args)
     }
 
@@ -223,20 +224,20 @@ impl PackageProvider for Zypper {
             None => name.clone(),
         });
 
-        let command = zypper(host)?.arg(if held { "addlock" } else { "removelock" }).args(locks);
+        let command = zypper(host).arg(if held { "addlock" } else { "removelock" }).args(locks);
         execute(host, &command, &Args::default())
     }
 }
 
 /// Builds a `zypper` command that never prompts, without its subcommand.
-fn zypper(host: &Host) -> Result<Program, FunctionError> {
+fn zypper(host: &Host) -> Program {
     configured_environment(host, "zypperpkg", host.tool("zypper --non-interactive"))
 }
 
 /// Builds the command `zypper VERB`, which installs or upgrades packages, with the options in
 /// `args`.
 fn transaction(host: &Host, verb: &str, args: &Args) -> Result<Program, FunctionError> {
-    Ok(zypper(host)?
+    Ok(zypper(host)
         .args(args.switches(&[("skip_verify", "--no-gpg-checks")])?)
         .args(["--no-refresh", "--quiet", verb, "--auto-agree-with-licenses"])
         .args(args.switches(&[("no_recommends", "--no-recommends")])?)
@@ -246,7 +247,7 @@ fn transaction(host: &Host, verb: &str, args: &Args) -> Result<Program, Function
 /// Runs a subcommand that only reads, for the packages `names` and the repositories in `fromrepo`.
 /// `words` are the subcommand and its options, separated by spaces. Unknown packages are no error.
 fn query(host: &Host, words: &str, names: &[String], args: &Args) -> Result<String, FunctionError> {
-    let program = zypper(host)?
+    let program = zypper(host)
         .arg("--no-refresh")
         .args(words.split(' '))
         .args(args.options(&[("fromrepo", "--repo")])?)

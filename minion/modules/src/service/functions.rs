@@ -1,15 +1,13 @@
 //! The execution functions `service.*`.
 
-use super::{Action, Selection, Status, name, perform, provider, status, systemd};
+use super::{Action, Selection, Status, is_available, name, perform, provider, status, systemd};
 use crate::{Args, Function, FunctionResult, Host, HostMut};
 use saltern_wire::Value;
 use saltern_wire::target::Glob;
 use serde_json::json;
 
 pub(crate) const FUNCTIONS: &[Function] = &[
-    Function::reads("service.available", |host, args| {
-        test_status(host, args, |status| status.available)
-    }),
+    Function::reads("service.available", |host, args| Ok(json!(is_available(host, args)?).into())),
     Function::writes("service.disable", |host, args| run_action(host, args, Action::Disable)),
     Function::reads("service.disabled", |host, args| {
         test_status(host, args, |status| status.enabled == Some(false))
@@ -27,9 +25,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("service.get_running", |host, _| list(host, Selection::Running)),
     Function::writes("service.mask", |host, args| mask(host, args, true)),
     Function::reads("service.masked", masked),
-    Function::reads("service.missing", |host, args| {
-        test_status(host, args, |status| !status.available)
-    }),
+    Function::reads("service.missing", |host, args| Ok(json!(!is_available(host, args)?).into())),
     Function::writes("service.reload", |host, args| run_action(host, args, Action::Reload)),
     Function::writes("service.restart", |host, args| run_action(host, args, Action::Restart)),
     Function::reads("service.show", show),

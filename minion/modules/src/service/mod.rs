@@ -1,4 +1,4 @@
-//! The `service.*` functions and states, for systemd and OpenRC.
+//! The `service.*` functions and states, for systemd, OpenRC and Debian's init scripts.
 //!
 //! A name always refers to exactly one service. Paths and patterns are rejected, although
 //! `systemctl` would accept them.
@@ -10,12 +10,22 @@ mod functions;
 mod openrc;
 mod states;
 mod systemd;
+mod sysv;
 
 pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
-use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
+use crate::{Args, ArgumentError, FunctionError, Host, HostMut, Limit};
 use std::collections::BTreeSet;
+
+/// A file that exists only while OpenRC is running.
+const OPENRC_MARKER: &str = "/run/openrc/softlevel";
+
+/// The features of Salt's `service` module that are not built in.
+pub(crate) const LIMITS: &[Limit] = &[
+    Limit::arguments(&["root", "beacon"]).of_states(&["service.*"]),
+    Limit::config(&["providers:service"]).of_states(&["service.*"]).of_functions(&["service.*"]),
+];
 
 /// The current status of a service.
 #[derive(Debug, Clone, Copy, Default)]
@@ -68,12 +78,15 @@ trait Provider {
     ) -> Result<(), FunctionError>;
 }
 
-/// Detects the host's init system. Fails if it is neither OpenRC nor systemd.
+/// Detects the host's init system. Fails if it is neither OpenRC nor systemd, unless the host is a
+/// Debian system.
 fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
-    if host.is_file("/run/openrc/softlevel") {
+    if host.is_file(OPENRC_MARKER) {
         Ok(&openrc::OpenRc)
     } else if host.has_systemd() {
         Ok(&systemd::Systemd)
+    } else if host.grain("os_family") == Some("Debian") {
+        Ok(&sysv::SysV)
     } else {
         Err(FunctionError::Failed(
             "cannot manage services: neither systemd nor OpenRC is running on this host; start or \
@@ -92,6 +105,15 @@ fn name(args: &Args) -> Result<String, ArgumentError> {
 fn status(host: &Host, args: &Args) -> Result<Status, FunctionError> {
     let name = name(args)?;
     provider(host)?.status(host, &name, args)
+}
+
+/// Returns whether the service that `args` names exists. Without systemd or OpenRC, it does if it
+/// has an init script.
+fn is_available(host: &Host, args: &Args) -> Result<bool, FunctionError> {
+    if host.has_systemd() || host.is_file(OPENRC_MARKER) {
+        return Ok(status(host, args)?.available);
+    }
+    Ok(sysv::has_script(host, &name(args)?))
 }
 
 /// Performs `action` on the service that `args` names.

@@ -1,6 +1,6 @@
 //! Manages systemd services through `systemctl`.
 
-use super::{Action, Provider, Selection, Status};
+use super::{Action, Provider, Selection, Status, sysv};
 use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -85,6 +85,13 @@ impl Provider for Systemd {
             set_masked(host, name, masked, runtime)?;
         }
 
+        // As in Salt, the links of a plain init script are managed without systemd.
+        if is_plain_script(host, name) && matches!(action, Action::Enable | Action::Disable) {
+            let script = name.trim_end_matches(".service");
+            let change = if action == Action::Enable { sysv::enable } else { sysv::remove_links };
+            return change(host, script);
+        }
+
         // Reload the unit files if they have changed (`NeedDaemonReload=yes`), or if systemd has
         // not seen this unit yet (`LoadState=not-found`).
         let properties = show(host, name, Some("Id,LoadState,NeedDaemonReload"))?;
@@ -110,6 +117,16 @@ impl Provider for Systemd {
             .checked()
             .map(drop)
     }
+}
+
+/// Returns whether the service `name` has an init script and no unit file.
+fn is_plain_script(host: &Host, name: &str) -> bool {
+    let has_unit_file = |dir: &str| {
+        let file = format!("{dir}/systemd/system/{}", unit_name(name));
+        matches!(host.symlink_metadata(file), Ok(Some(_)))
+    };
+    sysv::has_script(host, name.trim_end_matches(".service"))
+        && !["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"].into_iter().any(has_unit_file)
 }
 
 /// Returns the properties of the unit `name`, as printed by `systemctl show`. `properties` is a

@@ -7,6 +7,14 @@ const FIRST_STATE: &str = "first: {file.managed: [{name: TMP/ran}, {contents: x}
 
 /// States that reach a limit, each with the minion's pillar and a part of the refusal.
 const STATES: &[(&str, &str, &str)] = &[
+    ("{debconf.set_file: [{source: /a}, {template: mako}]}", "{}", "the template engine 'mako'"),
+    ("{pip.installed: [{prepend_path: /a}]}", "{}", "the argument 'prepend_path' of pip.installed"),
+    ("{virtualenv.managed: [{symlinks: true}]}", "{}", "the argument 'symlinks'"),
+    ("{service.enabled: [{root: /a}]}", "{}", "the argument 'root' of service.enabled"),
+    ("{mysql_user.present: [{password_column: a}]}", "{}", "the password column 'a'"),
+    ("docker_network.absent", "{docker.machine: a}", "the option 'docker.machine'"),
+    ("docker_network.absent", "{docker.url: 'tcp://a'}", "a docker.url that is not a Unix socket"),
+    ("docker_network.absent", "{docker.version: 1.41}", "a fixed API version in docker.version"),
     (
         "{file.managed: [{source: 's3://bucket/x'}]}",
         "{}",

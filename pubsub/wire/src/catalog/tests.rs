@@ -65,6 +65,8 @@ fn only_these_functions_run_without_a_journal_entry() {
 #[test]
 fn only_these_functions_are_strictly_read_only_without_being_pure() {
     let expected = "
+        mount.active mount.fstab mount.get_device_from_path mount.get_mount_from_path
+        mount.is_mounted mount.swaps
         aliases.get_target aliases.has_target aliases.list_aliases alternatives.check_exists
         alternatives.check_installed alternatives.display alternatives.show_current
         alternatives.show_link cmd.has_exec cmd.which cmd.which_bin cp.hash_file cp.is_cached
@@ -195,6 +197,7 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
+        mount.mount:device mount.remount:device mount.set_fstab:device
         archive.cmd_unzip:template archive.cmd_zip:template archive.gunzip:template
         archive.gzip:template archive.tar:template archive.unzip:template archive.zip:template
         cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template

@@ -153,7 +153,7 @@ impl FaultTest<'_> {
         let after = self.sh(&row.show)?;
         ensure!(predicted.result.is_none(), "the dry run predicted no change: {predicted:?}");
         ensure!(
-            outcome.succeeded && outcome.changed && after != before,
+            outcome.succeeded && (outcome.changed || row.has_tag("silent")) && after != before,
             "the real run failed or made no change: {outcome:?}"
         );
 

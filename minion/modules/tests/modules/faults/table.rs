@@ -22,6 +22,7 @@
 //! | `halfway` | No kill can interrupt the work, so `reset` creates what a killed run leaves. |
 //! | `watch` | The state runs as if a watched state had changed. |
 //! | `repeats` | The state makes changes in every run. |
+//! | `silent` | The state reports no changes, even when it makes some. |
 //! | `inert` | The state never changes the host. |
 
 use saltern_wire::Map;
@@ -31,8 +32,8 @@ pub const TABLES_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules
 
 pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
 
-const TAGS: [&str; 8] =
-    ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "inert"];
+const TAGS: [&str; 9] =
+    ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "silent", "inert"];
 
 /// One fault test case, consisting of a state function, its arguments and the table settings that
 /// apply to it.

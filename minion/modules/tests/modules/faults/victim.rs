@@ -68,10 +68,11 @@ impl Clock for ProgramCountingClock {
     }
 }
 
-/// Creates the host handle for a new run on a Debian system under `root`. The state tree is the
-/// directory `tree` on `disk`.
+/// Creates the host handle for a new run under `root`. The state tree is the directory `tree` on
+/// `disk`. The system is Debian, unless the file `os_family` on `disk` names another.
 pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
-    let context = Context { clock, ..crate::system::context_of("Debian") };
+    let family = std::fs::read_to_string(format!("{disk}/os_family")).unwrap_or("Debian".into());
+    let context = Context { clock, ..crate::system::context_of(family.trim()) };
     HostMut::new(context, root, Rc::new(DirectoryTree(format!("{disk}/tree").into())))
 }
 

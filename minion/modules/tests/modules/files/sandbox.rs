@@ -2,6 +2,7 @@
 //! have.
 
 use crate::common::context;
+use saltern_modules::limit::Layer;
 use saltern_modules::{
     FunctionError, FunctionResult, HostMut, Invocation, NoTree, StateResult, Template, Tree,
     TreeEntry, find_state,
@@ -52,6 +53,12 @@ impl Tree for DirectoryTree {
             template.text.split_whitespace().map(|name| json!(template.context.get(name))),
         )
         .to_string())
+    }
+
+    /// Reads the pillar key `key` from a JSON file of that name in the directory `options`.
+    fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
+        let text = std::fs::read_to_string(self.0.join("options").join(key)).ok()?;
+        text.parse().ok().filter(|_| layer == Layer::Pillar)
     }
 
     fn call(&self, call: &Invocation) -> Option<FunctionResult> {

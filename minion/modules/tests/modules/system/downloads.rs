@@ -20,3 +20,17 @@ fn upgrade_with_download_only_installs_nothing() {
         assert!(upgrade.contains(option), "{tool} {upgrade}");
     }
 }
+
+#[test]
+fn the_pillar_sets_the_environment_of_the_package_manager_and_the_program_for_virtualenvs() {
+    let host = host(
+        "Debian",
+        r#"echo 'echo Hit:1 $http_proxy' > usr/bin/apt-get; chmod +x usr/bin/apt-get
+        mkdir srv/options; cd srv/options; echo '"/no/such/program"' > venv_bin
+        echo '{"modules": {"pkg": {"_": {"http_proxy": "proxy"}}}}' > system-environment"#,
+    );
+    assert_eq!(host.call("pkg.refresh_db").to_string(), r#"{"proxy":null}"#);
+
+    let environment = serde_json::json!({"name": host.real_path("/env")});
+    host.assert_fails("virtualenv.managed", environment, "/no/such/program");
+}

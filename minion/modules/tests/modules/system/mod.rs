@@ -6,6 +6,8 @@ mod alternatives;
 mod downloads;
 mod host_files;
 mod http;
+mod init_scripts;
+mod mounts;
 mod ps_and_disk;
 mod refusals;
 mod repositories;

@@ -115,6 +115,11 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ("postgres_user.present", json!({"name": "a\n\\! id"}), "must be a single line"),
         ("supervisord.running", json!({"name": "a b"}), "is not valid as name"),
         (
+            "virtualenv.managed",
+            json!({"name": "/env", "venv_bin": "python3", "never_download": true}),
+            "Python's venv module supports neither extra_search_dir nor never_download; remove them",
+        ),
+        (
             "webutil.user_exists",
             json!({"htpasswd_file": "/a"}),
             "missing required argument password",

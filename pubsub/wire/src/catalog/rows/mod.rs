@@ -22,6 +22,7 @@ mod hosts;
 mod http;
 mod ini;
 mod mine;
+mod mount;
 mod network;
 mod pip;
 mod pkg;
@@ -60,6 +61,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     http::ROWS,
     ini::ROWS,
     mine::ROWS,
+    mount::ROWS,
     network::ROWS,
     pip::ROWS,
     pkg::ROWS,

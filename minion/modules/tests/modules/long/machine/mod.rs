@@ -453,6 +453,14 @@ fn systemd_restarts_reloads_and_masks() {
         machine.call("service.systemctl_reload");
         machine.assert_converges("service.running", json!({"name": "script"}));
 
+        // Disabling a plain init script removes its links.
+        machine
+            .sh("printf '### BEGIN INIT INFO\\n# Provides: script\\n# Default-Start: 2 3 4 5\\n\
+                    # Default-Stop: 0 6\\n### END INIT INFO\\n' >> /etc/init.d/script");
+        machine.assert_converges("service.enabled", json!({"name": "script"}));
+        machine.assert_converges("service.dead", json!({"name": "script", "enable": false}));
+        assert_eq!(machine.sh("find /etc/rc?.d -name '*script'"), "");
+
         // A service that is enabled only until the next boot does not count as enabled.
         machine.sh("systemctl enable --runtime demo");
         machine.assert_converges("service.enabled", json!({"name": "demo"}));
@@ -472,6 +480,46 @@ fn systemd_restarts_reloads_and_masks() {
         assert_eq!(machine.call("disk.blkid @/disk")[machine.real_path("/disk")]["LABEL"], "a b");
         machine.assert_converges("locale.present", json!({"name": "de_DE ISO-8859-1"}));
         machine.assert_fails("locale.present", json!({"name": "tlh"}), "Locale tlh not found");
+    });
+}
+
+#[test]
+fn init_scripts_are_used_where_systemd_does_not_run() {
+    on_machine("nothing", "Debian", |machine| {
+        machine.sh("systemctl stop cron; rm -r /run/systemd/system");
+        let cron = json!({"name": "cron", "enable": true});
+        machine.assert_converges("service.running", cron.clone());
+        machine.assert_converges("service.dead", with(&cron, json!({"enable": false})));
+        assert!(machine.call("service.get_disabled").to_string().contains("cron"));
+        machine.assert_converges("service.enabled", json!({"name": "cron"}));
+        machine.sh("mkdir /run/systemd/system");
+    });
+}
+
+#[test]
+fn file_systems_are_mounted_and_answers_are_loaded() {
+    on_machine("nothing", "Debian", |machine| {
+        machine.call("mount.mount /mnt/a none mkmnt=True fstype=tmpfs");
+        machine.call("mount.remount /mnt/a none opts=ro");
+        assert_eq!(machine.call("mount.active")["/mnt/a"]["opts"][0], "ro");
+        assert_eq!(machine.call("mount.get_device_from_path /mnt/a/b"), "none");
+        assert_eq!(machine.call("mount.umount /mnt/a"), true);
+
+        let entry = json!({"name": "none", "fs_file": "/mnt/a", "fs_vfstype": "tmpfs"});
+        machine.assert_converges("mount.fstab_present", entry);
+        assert_eq!(machine.call("mount.is_mounted /mnt/a"), true);
+
+        let answers = json!({"name": "a", "source": "salt://answers"});
+        machine.sh("echo 'a a/b string c' > srv/answers");
+        assert_eq!(machine.run("debconf.set_file", &answers, false).result, Some(true));
+        assert_eq!(machine.sh("echo get a/b | debconf-communicate"), "0 c");
+
+        machine.sh("echo malformed > srv/answers");
+        machine.assert_fails(
+            "debconf.set_file",
+            answers,
+            "; test the file with `debconf-set-selections",
+        );
     });
 }
 
@@ -651,6 +699,14 @@ fn pip_installs_into_a_users_virtualenv_as_that_user() {
         machine
             .call("pip.install alpha bin_env=/srv/env/bin/pip no_index=True find_links=/srv/repo");
         assert_eq!(machine.call("pip.freeze /srv/env")[0], "alpha==2.0");
+
+        machine.sh(
+            r"printf '[global]\nno-index = true\nfind-links = /srv/repo\n' > /srv/env/pip.conf",
+        );
+        machine.call("pip.install alpha==1.0 bin_env=/srv/env");
+        let changes =
+            machine.assert_converges("pip.uptodate", json!({"name": "all", "bin_env": "/srv/env"}));
+        assert_eq!(changes["changes"], json!({"alpha": {"old": "1.0", "new": "2.0"}}));
     });
 }
 
