@@ -11,9 +11,10 @@ const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
 /// The files that may open paths directly, because no job chooses those paths.
 const ALLOWED: &[&str] = &[
     // Fixed paths in /proc, /sys and /etc.
-    "minion/modules/src/grains/facts.rs",
-    "minion/modules/src/grains/formulas.rs",
-    "minion/modules/src/interfaces.rs",
+    "minion/modules/src/grains/hardware.rs",
+    "minion/modules/src/grains/probe.rs",
+    "minion/modules/src/grains/system.rs",
+    "minion/modules/src/grains/virtualization.rs",
     "minion/modules/src/status.rs",
     "minion/states/src/run/engine.rs",
     // Temporary files that the minion has just created.

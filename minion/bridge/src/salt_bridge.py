@@ -364,7 +364,7 @@ class Salt:
             result = function(*args, **kwargs)
             after = plain(self.state.functions["grains.items"]())
             for key in before.keys() - after.keys():
-                self._ask("grains.delval", key)
+                self._ask("grains.setval", key, None, destructive=True)
             for key in (key for key in after if before.get(key) != after[key]):
                 self._ask("grains.setval", key, after[key])
             return result

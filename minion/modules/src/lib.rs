@@ -27,6 +27,7 @@ mod cron;
 mod data;
 mod debconf;
 mod disk;
+mod dnsutil;
 mod docker;
 pub mod documentation;
 mod environ;
@@ -103,6 +104,7 @@ const FUNCTIONS: &[&[Function]] = &[
     cron::FUNCTIONS,
     data::FUNCTIONS,
     disk::FUNCTIONS,
+    dnsutil::FUNCTIONS,
     file::FILTERS,
     environ::FUNCTIONS,
     file::FUNCTIONS,
@@ -145,6 +147,7 @@ pub const STATES: &[&[StateFunction]] = &[
     file::STATES,
     gem::STATES,
     git::STATES,
+    grains::STATES,
     hosts::STATES,
     ini::STATES,
     iptables::STATES,
@@ -265,8 +268,9 @@ pub fn call_directly(host: &HostMut, call: &Invocation) -> FunctionResult {
         return result;
     }
 
+    // The tree has the current grains, which a state may have changed since the call began.
     let entry = catalog::find(&call.function);
-    if entry.is_none_or(|entry| entry.runner != Runner::Module)
+    if entry.is_none_or(|entry| entry.runner != Runner::Module || entry.name.starts_with("grains."))
         && let Some(result) = host.tree().call(call)
     {
         return result;

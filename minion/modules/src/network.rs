@@ -1,103 +1,191 @@
-//! The `network.*` functions, which report the host's interfaces and addresses.
+//! The `network.*` functions that report the host's interfaces, addresses and routes. The renderer implements those that only calculate, such as `network.calc_net`.
 
-use super::{Args, ArgumentError, Context, Function, FunctionResult};
-use crate::interfaces::{Interface, interfaces as read_interfaces};
+use super::{Args, ArgumentError, Context, Function, FunctionError, FunctionResult};
+use crate::grains::hostname;
+use crate::interfaces::{
+    Interface, InterfaceAddress, default_routes, interfaces, sorted_addresses,
+};
+use ipnet::IpNet;
+use saltern_wire::network::is_private;
+use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::blocking("network.interfaces", interfaces),
-    Function::blocking("network.ip_addrs", ip_addrs),
+    Function::blocking("network.default_route", default_route),
+    Function::blocking("network.get_hostname", |_, _| Ok(json!(hostname()).into())),
+    Function::blocking("network.hw_addr", hw_addr),
+    Function::blocking("network.hwaddr", hw_addr),
+    Function::blocking("network.in_subnet", in_subnet),
+    Function::blocking("network.interface", |_, args| attribute(args, "/inet")),
+    Function::blocking("network.interface_ip", |_, args| attribute(args, "/inet/0/address")),
+    Function::blocking("network.interfaces", describe_all),
+    Function::blocking("network.ip_addrs", |_, args| addresses(args, IpAddr::is_ipv4)),
+    Function::blocking("network.ip_addrs6", |_, args| addresses(args, IpAddr::is_ipv6)),
+    Function::blocking("network.ipaddrs", |_, args| addresses(args, IpAddr::is_ipv4)),
+    Function::blocking("network.ipaddrs6", |_, args| addresses(args, IpAddr::is_ipv6)),
+    Function::blocking("network.subnets", |_, args| subnets(args, IpAddr::is_ipv4)),
+    Function::blocking("network.subnets6", |_, args| subnets(args, IpAddr::is_ipv6)),
 ];
 
-fn netmask(prefix: u8) -> Ipv4Addr {
-    Ipv4Addr::from(u32::MAX.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(0))
+/// Returns `address` together with its prefix length.
+fn with_prefix(address: &InterfaceAddress) -> IpNet {
+    IpNet::new(address.ip, address.prefix).unwrap_or(address.ip.into())
 }
 
 /// Returns an interface in the format of Salt's `network.interfaces`.
 fn describe(interface: &Interface) -> Value {
     let mut entry = Map::new();
     entry.insert("up".into(), json!(interface.up));
-    entry.insert("hwaddr".into(), json!(interface.hardware_address));
-
-    let mut inet = Vec::new();
-    let mut inet6 = Vec::new();
-    for (address, prefix) in &interface.addresses {
-        match address {
-            IpAddr::V4(v4) => {
-                let mask = netmask(*prefix);
-                let broadcast = Ipv4Addr::from(u32::from(*v4) | !u32::from(mask));
-                inet.push(json!({
-                    "address": v4,
-                    "netmask": mask,
-                    "broadcast": broadcast,
-                    "label": interface.name,
-                }));
-            }
-            IpAddr::V6(v6) => inet6.push(json!({"address": v6, "prefixlen": prefix.to_string()})),
-        }
+    for (key, text) in [("parent", &interface.parent), ("hwaddr", &interface.hardware_address)] {
+        entry.extend(text.as_ref().map(|text| (key.to_owned(), json!(text))));
     }
 
-    for (key, list) in [("inet", inet), ("inet6", inet6)] {
-        if !list.is_empty() {
-            entry.insert(key.into(), Value::Array(list));
+    for address in &interface.addresses {
+        let mut fields = json!({"address": address.ip});
+        let key = if address.ip.is_ipv4() {
+            fields["netmask"] = json!(with_prefix(address).netmask());
+            fields["broadcast"] = json!(address.broadcast);
+            fields["label"] = json!(address.label);
+            if address.is_secondary { "secondary" } else { "inet" }
+        } else {
+            fields["prefixlen"] = json!(address.prefix.to_string());
+            fields["scope"] = json!(address.scope);
+            "inet6"
+        };
+        if address.is_secondary {
+            fields["type"] = json!("inet");
+        }
+
+        if let Value::Array(list) = entry.entry(key).or_insert_with(|| json!([])) {
+            list.push(fields);
         }
     }
 
     Value::Object(entry)
 }
 
-fn interfaces(_: &Context, _: &Args) -> FunctionResult {
-    let all: Map = read_interfaces()
-        .iter()
-        .map(|interface| (interface.name.clone(), describe(interface)))
-        .collect();
-    Ok(Value::Object(all).into())
+fn describe_all(_: &Context, _: &Args) -> FunctionResult {
+    let all = interfaces();
+    Ok(all.iter().map(|one| (one.name.clone(), describe(one))).collect::<Value>().into())
 }
 
-/// Parses an IPv4 network such as `10.0.0.0/8` into (network address, netmask).
-fn parse_cidr(text: &str) -> Result<(u32, u32), ArgumentError> {
-    let invalid = || {
-        ArgumentError(format!("invalid cidr {text:?}; specify an IPv4 network such as 10.0.0.0/8"))
+fn hw_addr(_: &Context, args: &Args) -> FunctionResult {
+    attribute(args, "/hwaddr")
+}
+
+/// Returns the part at the JSON `pointer` of the description of the interface `iface`, or an empty string if it has no such part. Fails if there is no such interface.
+fn attribute(args: &Args, pointer: &str) -> FunctionResult {
+    let name = args.required_text("iface")?;
+    let all = interfaces();
+    let Some(interface) = all.iter().find(|interface| interface.name == name) else {
+        let names: Vec<String> = all.iter().map(|one| format!("{:?}", one.name)).collect();
+        return Err(FunctionError::Failed(format!(
+            "Interface {name:?} not in available interfaces: {}",
+            names.join(", ")
+        )));
     };
-    let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
-    let address: Ipv4Addr = address.parse().map_err(|_| invalid())?;
-    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix <= 32).ok_or_else(invalid)?;
-    let mask = u32::from(netmask(prefix));
-    Ok((u32::from(address) & mask, mask))
+    Ok(describe(interface).pointer(pointer).cloned().unwrap_or_else(|| json!("")).into())
 }
 
-fn ip_addrs(_: &Context, args: &Args) -> FunctionResult {
-    let interface_name = args.text("interface")?;
+/// Parses a network such as `10.0.0.0/8`, or a single address. Fails if host bits are set, because Salt finds no address in such a network.
+fn parse_cidr(text: &str) -> Result<IpNet, ArgumentError> {
+    let with_netmask = || {
+        let (address, netmask) = text.split_once('/')?;
+        IpNet::with_netmask(address.parse().ok()?, netmask.parse().ok()?).ok()
+    };
+    let single = || text.parse::<IpAddr>().ok().map(IpNet::from);
+    let network = text.parse::<IpNet>().ok().or_else(with_netmask).or_else(single);
+    network.filter(|network| *network == network.trunc()).ok_or_else(|| {
+        ArgumentError(format!("invalid cidr {text:?}; specify a network such as 10.0.0.0/8"))
+    })
+}
+
+/// Implements `network.ip_addrs` and `network.ip_addrs6`, for the address family that `is_in_family` selects.
+fn addresses(args: &Args, is_in_family: fn(&IpAddr) -> bool) -> FunctionResult {
     let include_loopback = args.flag("include_loopback", false)?;
-    let cidr = args.text("cidr")?.map(|text| parse_cidr(&text)).transpose()?;
-    let mut addresses: Vec<Ipv4Addr> = read_interfaces()
-        .into_iter()
-        .filter(|interface| interface_name.as_ref().is_none_or(|name| *name == interface.name))
-        .flat_map(|interface| interface.addresses)
-        .filter_map(|(address, _)| match address {
-            IpAddr::V4(v4) => Some(v4),
-            IpAddr::V6(_) => None,
-        })
-        .filter(|v4| include_loopback || !v4.is_loopback())
-        .filter(|v4| cidr.is_none_or(|(network, mask)| u32::from(*v4) & mask == network))
-        .collect();
-    addresses.sort();
-    addresses.dedup();
-    Ok(json!(addresses).into())
+    let cidr = args.non_empty_text("cidr")?.map(|text| parse_cidr(&text)).transpose()?;
+    let kind = args.non_empty_text("type")?;
+    let wants_private = match kind.as_deref() {
+        None => None,
+        Some(kind @ ("private" | "public")) => Some(kind == "private"),
+        Some(other) => {
+            return Err(
+                ArgumentError(format!("invalid type {other:?}; use public or private")).into()
+            );
+        }
+    };
+
+    let mut selected = interfaces();
+    if args.get("interface").is_some() {
+        let patterns = args.texts("interface")?.join(",");
+        let globs: Vec<Glob> = patterns.split(',').map(|glob| Glob::new(glob.trim())).collect();
+        selected.retain(|interface| globs.iter().any(|glob| glob.matches(&interface.name)));
+    }
+
+    // As in Salt, `cidr` takes the place of `type`.
+    let mut found = sorted_addresses(&selected);
+    found.retain(|ip| is_in_family(ip) && (include_loopback || !ip.is_loopback()));
+    found.retain(|ip| match cidr {
+        Some(network) => network.contains(ip),
+        None => wants_private.is_none_or(|wanted| is_private(*ip) == wanted),
+    });
+    Ok(json!(found).into())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cidr_networks_are_parsed() {
-        assert_eq!(parse_cidr("10.1.2.3/8"), Ok((0x0a00_0000, 0xff00_0000)));
-        assert_eq!(parse_cidr("0.0.0.0/0"), Ok((0, 0)));
-        for bad in ["10.0.0.0", "10.0.0.0/33", "x/8"] {
-            assert!(parse_cidr(bad).is_err(), "{bad}");
-        }
+/// Implements `network.subnets` and `network.subnets6`, for the address family that `is_in_family` selects.
+fn subnets(args: &Args, is_in_family: fn(&IpAddr) -> bool) -> FunctionResult {
+    let mut selected = interfaces();
+    if args.get("interfaces").is_some() {
+        let names = args.texts("interfaces")?;
+        selected.retain(|interface| names.contains(&interface.name));
     }
+
+    let mut networks: Vec<IpNet> = selected
+        .iter()
+        .flat_map(|interface| &interface.addresses)
+        .filter(|address| is_in_family(&address.ip) && !address.ip.is_loopback())
+        .map(|address| with_prefix(address).trunc())
+        .collect();
+    networks.sort();
+    networks.dedup();
+    Ok(networks.iter().map(IpNet::to_string).collect::<Value>().into())
+}
+
+fn in_subnet(_: &Context, args: &Args) -> FunctionResult {
+    let network = parse_cidr(&args.required_text("cidr")?)?;
+    let own = sorted_addresses(&interfaces());
+    Ok(json!(own.iter().any(|ip| !ip.is_loopback() && network.contains(ip))).into())
+}
+
+fn default_route(_: &Context, args: &Args) -> FunctionResult {
+    let wanted = args.text("family")?;
+    if let Some(other) = wanted.as_deref().filter(|name| !matches!(*name, "inet" | "inet6")) {
+        return Err(ArgumentError(format!("Invalid address family {other}")).into());
+    }
+
+    let all = interfaces();
+    let mut routes = Vec::new();
+    for route in default_routes() {
+        let [family, destination, netmask, no_gateway] = if route.is_ipv4 {
+            ["inet", "0.0.0.0", "0.0.0.0", "0.0.0.0"]
+        } else {
+            ["inet6", "::/0", "", "::"]
+        };
+        if wanted.as_deref().is_some_and(|wanted| wanted != family) {
+            continue;
+        }
+
+        let interface = all.iter().find(|interface| Some(interface.index) == route.interface);
+        routes.push(json!({
+            "addr_family": family,
+            "destination": destination,
+            "gateway": route.gateway.map_or(json!(no_gateway), |ip| json!(ip)),
+            "netmask": netmask,
+            "flags": if route.gateway.is_some() { "UG" } else { "U" },
+            "interface": interface.map_or("", |interface| &interface.name),
+        }));
+    }
+    Ok(Value::Array(routes).into())
 }

@@ -1,9 +1,11 @@
 //! The `status.*` functions, which report the host's load, memory, disks and processes. They read
 //! `/proc` on each call and store nothing.
 
-use super::{Args, Context, Function, FunctionError, FunctionResult};
+use super::{Args, Context, Function, FunctionError, FunctionResult, Host};
 use crate::paths::{LastLink, Resolver};
+use crate::python::Regex;
 use crate::timezone::{format_time, now};
+use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -12,6 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::blocking("status.diskusage", diskusage),
     Function::blocking("status.loadavg", loadavg),
     Function::blocking("status.meminfo", meminfo),
+    Function::reads("status.pid", pid),
     Function::blocking("status.procs", procs),
     Function::reads("status.time", |host, args| {
         format_time(&now(host)?, args.text("format")?.as_deref().unwrap_or("%A, %d. %B %Y %I:%M%p"))
@@ -24,17 +27,22 @@ fn read(path: &str) -> Result<String, FunctionError> {
         .map_err(|error| FunctionError::Failed(format!("cannot read {path}: {error}")))
 }
 
-/// Implements `status.diskusage`: returns the total and available bytes for the given paths, or for
-/// all mounts if none are given.
+/// Implements `status.diskusage`: returns the total and available bytes for the given paths and types of file system, or for all mounts if none are given.
 fn diskusage(_: &Context, args: &Args) -> FunctionResult {
-    let requested = args.rest_texts()?;
-    let mounts = read("/proc/self/mounts")?;
-    let mut paths: Vec<String> = requested.clone();
-    if requested.is_empty() {
-        // The kernel escapes spaces and the like in octal.
-        let unescape =
-            |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-        paths = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect();
+    let (requested, mut types): (Vec<String>, Vec<String>) =
+        args.rest_texts()?.into_iter().partition(|word| word.starts_with('/'));
+    if args.rest().is_empty() {
+        types.push("*".into());
+    }
+
+    let mut paths = requested.clone();
+    for line in read("/proc/self/mounts")?.lines() {
+        if let [_, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..]
+            && types.iter().any(|glob| Glob::new(glob).matches(kind))
+        {
+            // The kernel escapes spaces and the like in octal.
+            paths.push(path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\"));
+        }
     }
 
     let mut usage = Map::new();
@@ -42,8 +50,6 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
         // Open the path through the resolver, which refuses unsafe symbolic links.
         let handle = Resolver::machine().handle(path.as_ref(), LastLink::Follow);
         match handle.and_then(|handle| Ok(rustix::fs::fstatvfs(handle)?)) {
-            // Skip pseudo file systems, which have no blocks.
-            Ok(stat) if stat.f_blocks == 0 && requested.is_empty() => {}
             Ok(stat) => {
                 let available = stat.f_bavail * stat.f_frsize;
                 let total = stat.f_blocks * stat.f_frsize;
@@ -51,7 +57,7 @@ fn diskusage(_: &Context, args: &Args) -> FunctionResult {
             }
             // Leave an inaccessible mount out of the overview. It is only an error if it was
             // requested.
-            Err(_) if requested.is_empty() => {}
+            Err(_) if !requested.contains(&path) => {}
             Err(error) => {
                 return Err(FunctionError::Failed(format!(
                     "cannot read the disk usage of {path}: {error}"
@@ -134,6 +140,23 @@ fn procs(_: &Context, _: &Args) -> FunctionResult {
     Ok(Value::Object(processes).into())
 }
 
+/// Implements `status.pid`: returns the PIDs of the processes whose line in the output of `ps` matches a regular expression, one on each line.
+fn pid(host: &Host, args: &Args) -> FunctionResult {
+    let pattern = Regex::new(&args.required_text("sig")?)?;
+    let own = std::process::id().to_string();
+
+    let listing = host.output(&host.tool("ps -efHww"))?;
+    let mut pids = Vec::new();
+    for line in listing.lines().skip(1) {
+        // The columns begin with the user, the PID and the parent's PID. Leave out this process and `ps` itself.
+        let ids: Vec<&str> = line.split_whitespace().skip(1).take(2).collect();
+        if !ids.contains(&own.as_str()) && pattern.is_match(line)? {
+            pids.extend(ids.first().copied());
+        }
+    }
+    Ok(json!(pids.join("\n")).into())
+}
+
 fn uptime(_: &Context, _: &Args) -> FunctionResult {
     let text = read("/proc/uptime")?;
     let seconds = text.split(['.', ' ']).next().and_then(|digits| digits.parse::<i64>().ok());
@@ -150,14 +173,13 @@ fn uptime(_: &Context, _: &Args) -> FunctionResult {
         .and_then(|digits| digits.trim().parse().ok());
 
     let since: i64 = since.unwrap_or(0);
-    let since_iso =
-        jiff::Timestamp::from_second(since).map(|time| time.to_string()).unwrap_or_default();
+    let since_iso = jiff::Timestamp::from_second(since).unwrap_or_default().strftime("%FT%T");
     Ok(json!({
         "seconds": seconds,
         "days": seconds / 86_400,
         "time": format!("{}:{:02}", seconds % 86_400 / 3600, seconds % 3600 / 60),
         "since_t": since,
-        "since_iso": since_iso,
+        "since_iso": since_iso.to_string(),
     })
     .into())
 }

@@ -26,6 +26,7 @@ mod error;
 mod exposure;
 mod jinja;
 mod matcher;
+mod options;
 pub mod pillar;
 pub mod run;
 pub mod secrets;

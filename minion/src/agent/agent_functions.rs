@@ -4,7 +4,7 @@
 //! These functions never access the agent's state directly. They send requests to the agent's loop
 //! through a [`LoopHandle`].
 
-use super::loop_handle::{LoopHandle, LoopRequest};
+use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use crate::config::MineFunction;
 use crate::executor::JobSpec;
 use crate::modules::{
@@ -94,8 +94,7 @@ async fn dispatch(
         "saltutil.find_job" => find_job(loop_handle, args).await,
         function::KILL_JOB => kill_job(loop_handle, call).await,
         "saltutil.refresh_grains" => refresh_grains(loop_handle).await,
-        "grains.setval" => set_grain(loop_handle, args, true).await,
-        "grains.delval" => set_grain(loop_handle, args, false).await,
+        _ if crate::grains::is_setter(name) => edit_grains(loop_handle, name, args).await,
         other => Err(FunctionError::Failed(format!(
             "function {other} is listed as built in but has no implementation; this is a bug, \
              please report it"
@@ -433,25 +432,18 @@ async fn refresh_grains(loop_handle: &LoopHandle) -> FunctionResult {
     Ok(json!(true).into())
 }
 
-/// Implements `grains.setval` if `is_setval` is true, and `grains.delval` otherwise. Returns when
-/// the masters have committed the change.
-async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> FunctionResult {
-    let key = args.required_text("key")?;
-    if key.is_empty() || crate::grains::RESERVED_GRAINS.contains(&key.as_str()) {
-        return Err(ArgumentError(format!(
-            "cannot set the grain {key:?}: the name is reserved or empty; choose another name"
-        ))
-        .into());
-    }
+/// Implements the functions that set grains. Returns when the masters have committed the change.
+///
+/// The agent's loop computes the change, so that concurrent calls of `grains.append` do not overwrite each other.
+async fn edit_grains(loop_handle: &LoopHandle, function: &str, args: &Args) -> FunctionResult {
+    let (committed, commit) = tokio::sync::oneshot::channel();
+    let function = function.to_owned();
+    let args = Box::new(args.clone());
+    let edit = |reply| LoopRequest::EditGrains { function, args, reply, committed };
+    let value = loop_handle.request(edit).await??;
 
-    let value = if is_setval { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
-    loop_handle
-        .request(|reply| LoopRequest::SetGrain(key.clone(), value.clone(), reply))
-        .await?
-        .map_err(FunctionError::Failed)?;
-    let mut result = Map::new();
-    result.insert(key, value.unwrap_or_default());
-    Ok(Value::Object(result).into())
+    commit.await.map_err(|_| stopping())?.map_err(FunctionError::Failed)?;
+    Ok(value.into())
 }
 
 #[cfg(test)]

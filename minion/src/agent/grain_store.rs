@@ -5,6 +5,7 @@ use super::agent_functions::AgentLoopError;
 use crate::dir::{DataDirError, MinionDataDir, ReportedFacts};
 use crate::grains;
 use crate::mine::grains_report_len;
+use crate::modules::{Args, FunctionError};
 use saltern_wire::id::Ordinal;
 use saltern_wire::limits::FACTS_BYTES_MAX;
 use saltern_wire::pillar::{Labels, set_labels};
@@ -102,40 +103,45 @@ impl GrainStore {
     /// committed the result.
     pub(super) fn update_host_facts(&mut self, host: Map, waiter: Waiter) {
         self.host = host;
-        self.merge();
+        self.reload_assigned();
         self.waiters.push(waiter);
     }
 
-    /// Sets the grain `key`, or removes it if `value` is `None`, and stores the change on disk.
+    /// Runs `function`, which sets grains, stores the change on disk and returns the function's value. `waiter` is notified when the masters have committed the change.
     ///
-    /// `waiter` is notified when the masters have committed the change. It gets an error if the
-    /// grains would be too large or cannot be stored.
-    pub(super) fn set_grain(&mut self, key: &str, value: Option<Value>, waiter: Waiter) {
+    /// Fails if an argument is invalid, or if the grains would be too large or cannot be stored.
+    pub(super) fn edit(
+        &mut self,
+        function: &str,
+        args: &Args,
+        waiter: Waiter,
+    ) -> Result<Value, FunctionError> {
+        self.reload_assigned();
+        let edit = grains::Edit::decide(function, &self.current, args)?;
         let mut assigned = self.assigned.clone();
-        match value {
-            Some(value) => drop(assigned.insert(key.to_owned(), value)),
-            None => drop(assigned.shift_remove(key)),
-        }
+        edit.apply_to(&mut assigned);
 
         let merged = grains::merge_layers(&self.id, &self.host, &self.configured, &assigned);
         let len = grains_report_len(&merged);
-        let stored = if len > FACTS_BYTES_MAX {
-            Err(format!(
-                "cannot set the grain: the grains would total {len} bytes, which exceeds the limit \
-                 of {FACTS_BYTES_MAX}; remove or shorten some grains"
-            ))
-        } else {
-            self.dir.store_grains(&assigned).map_err(|error| error.to_string())
-        };
-        if let Err(error) = stored {
-            // The caller may have stopped waiting.
-            let _ = waiter.send(Err(error));
-            return;
+        if len > FACTS_BYTES_MAX {
+            return Err(FunctionError::Failed(grains::too_large(len)));
         }
+        self.dir
+            .store_grains(&assigned)
+            .map_err(|error| FunctionError::Failed(error.to_string()))?;
 
         self.assigned = assigned;
         self.merge();
         self.waiters.push(waiter);
+        Ok(edit.returned)
+    }
+
+    /// Reads the assigned grains again, because `salt-call --local` may have changed their file. The known ones stay if the file cannot be read.
+    fn reload_assigned(&mut self) {
+        if let Ok(assigned) = self.dir.grains() {
+            self.assigned = assigned;
+        }
+        self.merge();
     }
 
     fn merge(&mut self) {
@@ -171,7 +177,7 @@ impl GrainStore {
         }
 
         self.in_flight = true;
-        Some(((*self.current).clone(), self.digest))
+        Some((grains::reported(&self.current), self.digest))
     }
 
     /// Records that the masters have committed the grains with `digest`, for the minion that they

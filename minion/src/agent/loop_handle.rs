@@ -4,7 +4,7 @@ use super::agent_functions::AgentLoopError;
 use crate::config::MineFunction;
 use crate::executor::{Executor, JobSpec};
 use crate::mine::Waiter;
-use crate::modules::{Context, FunctionError};
+use crate::modules::{Args, Context, FunctionError};
 use saltern_states::masters::MasterResult;
 use saltern_wire::session::Call;
 use saltern_wire::{JobId, Map, Value};
@@ -32,9 +32,15 @@ pub(super) enum LoopRequest {
     Running(oneshot::Sender<Vec<JobSpec>>),
     /// Kill a job. The reply is the pid of the job's process, or `None` if the job is not running.
     Kill(JobId, oneshot::Sender<Result<Option<u32>, AgentLoopError>>),
-    /// Set a grain, or remove it if the value is `None`. Reply when the masters have committed the
-    /// change.
-    SetGrain(String, Option<Value>, oneshot::Sender<Result<(), AgentLoopError>>),
+    /// Run a function that sets grains.
+    EditGrains {
+        function: String,
+        args: Box<Args>,
+        /// The channel for the function's value, which is sent once the change is on disk.
+        reply: oneshot::Sender<Result<Value, FunctionError>>,
+        /// The channel that is notified when the masters have committed the change.
+        committed: oneshot::Sender<Result<(), AgentLoopError>>,
+    },
     /// Replace the grains detected on the host. Reply when the masters have committed them.
     NewFacts(Map, oneshot::Sender<Result<(), AgentLoopError>>),
 }
@@ -60,17 +66,18 @@ impl LoopHandle {
     ) -> Result<T, FunctionError> {
         let (reply, response) = oneshot::channel();
         self.send(make_request(reply)).await?;
-        response.await.map_err(|_| {
-            FunctionError::Failed("the minion is stopping; try again after it has restarted".into())
-        })
+        response.await.map_err(|_| stopping())
     }
 
     /// Sends a request to the agent's loop without waiting for a reply.
     ///
     /// Fails if the agent is stopping.
     pub(super) async fn send(&self, request: LoopRequest) -> Result<(), FunctionError> {
-        self.requests.send(request).await.map_err(|_| {
-            FunctionError::Failed("the minion is stopping; try again after it has restarted".into())
-        })
+        self.requests.send(request).await.map_err(|_| stopping())
     }
+}
+
+/// Returns the error for a request that the agent's loop no longer answers.
+pub(super) fn stopping() -> FunctionError {
+    FunctionError::Failed("the minion is stopping; try again after it has restarted".into())
 }

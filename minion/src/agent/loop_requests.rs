@@ -45,7 +45,9 @@ impl AgentCore {
             LoopRequest::Ping(reply) => drop(reply.send(())),
             LoopRequest::Running(reply) => drop(reply.send(self.running_job_specs())),
             LoopRequest::Kill(jid, reply) => drop(reply.send(self.kill(jid))),
-            LoopRequest::SetGrain(key, value, reply) => self.facts.set_grain(&key, value, reply),
+            LoopRequest::EditGrains { function, args, reply, committed } => {
+                drop(reply.send(self.facts.edit(&function, &args, committed)));
+            }
             LoopRequest::NewFacts(facts, reply) => self.facts.update_host_facts(facts, reply),
         }
     }

@@ -1,9 +1,10 @@
 //! Builds the settings for state runs from configuration keys that have Salt's names.
 
-use super::keys::MinionKeys;
-use super::salt;
+use super::keys::{MinionKeys, OneOrMany};
+use super::{SESSION_PORT_DEFAULT, salt};
 use saltern_sls::data::from_json;
 use saltern_states::StateSettings;
+use saltern_wire::io::Address;
 use saltern_wire::target::NodeGroups;
 use saltern_wire::{Map, Value};
 use serde::Deserialize;
@@ -45,6 +46,18 @@ fn unsupported_option(options: &Map) -> Option<&String> {
     options.iter().find(|(name, value)| is_unsupported(name, value)).map(|(name, _)| name)
 }
 
+/// Salt's options that change how grains and pillar are collected and that Saltern does not obey, each with the truth of its default.
+const FIXED_SALT_OPTIONS: [(&str, bool); 8] = [
+    ("append_domain", false),
+    ("enable_fqdns_grains", false),
+    ("enable_gpu_grains", true),
+    ("enable_lspci", true),
+    ("grain_opts", false),
+    ("grains_blacklist", false),
+    ("grains_deep_merge", false),
+    ("pillarenv_from_saltenv", false),
+];
+
 /// Builds the settings for state runs from the configuration `keys`.
 ///
 /// Fails with the name of an invalid configuration key and the reason.
@@ -78,9 +91,27 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         return Err(("salt_options", format!("the option `{name}` is not supported; remove it")));
     }
 
+    let is_requested = |(key, default): &&(&str, bool)| {
+        let value = keys.salt_options.as_ref().and_then(|options| options.get(*key));
+        value.is_some_and(|value| crate::modules::python::is_true(value) != *default)
+    };
+    if let Some((key, _)) = FIXED_SALT_OPTIONS.iter().find(is_requested) {
+        return Err(("salt_options", format!("Salt's option {key} is not supported; remove it")));
+    }
+
+    // An invalid address is reported together with the other masters.
+    let first_master = keys.master.iter().flat_map(OneOrMany::texts).next();
+    let first_master =
+        first_master.and_then(|text| Address::parse(&text, Some(SESSION_PORT_DEFAULT)).ok());
+
     // These keys reach the state engine as Salt options, under their own names.
     let options = [
-        ("master", json!(keys.master.as_ref().map(|master| master.texts()))),
+        ("master", master_option(keys)),
+        ("master_port", json!(first_master.map(|address| address.port()))),
+        ("log_level", json!(keys.log_level)),
+        ("mine_functions", json!(keys.mine_functions)),
+        ("mine_interval", json!(keys.mine_interval)),
+        ("startup_states", json!(keys.startup_states)),
         ("state_root", json!(keys.state_root)),
         ("saltenv", json!(keys.saltenv)),
         ("pillarenv", json!(keys.pillarenv)),
@@ -129,6 +160,14 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     settings.pillar_link_targets =
         link_targets("pillar_link_targets", keys.pillar_link_targets.as_deref())?;
     Ok(settings)
+}
+
+/// Returns the key `master` as it was written: a string, a list, or null.
+fn master_option(keys: &MinionKeys) -> Value {
+    match &keys.master {
+        Some(OneOrMany::One(text)) if !text.contains(',') => json!(text),
+        other => json!(other.as_ref().map(OneOrMany::texts)),
+    }
 }
 
 /// Returns the `configured` paths to which symbolic links may point. Fails, naming the

@@ -109,7 +109,7 @@ fn without_supervisord(mut low_state: Value) -> Value {
 fn common_fields(tree: &Path) -> Value {
     let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
-    let mut fields = json!({"roots": [root], "timeout_s": 1800});
+    let mut fields = json!({"roots": [root], "grains": "host", "timeout_s": 1800});
     if name == "postgres" {
         // The formula checks whether Salt has this module, which depends on whether psql is
         // installed.
@@ -392,4 +392,113 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
         [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)],
         "{stderr}"
     );
+}
+
+/// A shell script that prints the return of the call `$CALL`, first from stock Salt and then from the program `$OURS`.
+const CALL_BOTH: &str = "echo @; $SALT_CALL --local --id web-1 --out json $CALL; \
+                         echo @; $OURS call --id web-1 --data-dir /run/ours -o json $CALL";
+
+/// Parses the returns that [`CALL_BOTH`] has printed into `output`, as pairs of Salt's and ours.
+fn pairs_of_returns(output: &[u8]) -> Vec<[Value; 2]> {
+    let output = String::from_utf8_lossy(output);
+    let parse = |part: &str| {
+        let json = &part[part.find('{').expect(&output)..];
+        let mut documents = serde_json::Deserializer::from_str(json).into_iter::<Value>();
+        documents.next().expect(&output).expect(&output)["local"].take()
+    };
+    let returns: Vec<Value> = output.split("@\n").skip(1).map(parse).collect();
+    assert!(!returns.is_empty(), "{output}");
+    returns.chunks(2).map(|pair| [pair[0].clone(), pair[1].clone()]).collect()
+}
+
+/// Runs the shell script `prepare` in private namespaces with a writable copy of `/etc`. Then returns what both engines return there for each of `calls`.
+fn call_both_in_namespaces(prepare: &str, calls: &[&str]) -> Vec<[Value; 2]> {
+    let setup = Command::new(salt_reference_path("setup")).output().expect("runs");
+    let python = PathBuf::from(String::from_utf8_lossy(&setup.stdout).trim());
+    let script = format!(
+        "set -e; PATH=$PATH:/usr/sbin; mount -t tmpfs tmpfs /run; mkdir /run/upper /run/work
+         mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work /etc
+         mount -t tmpfs tmpfs /var/cache; mount -t tmpfs tmpfs /var/log; ip link set lo up
+         {prepare}
+         for CALL; do {CALL_BOTH}; done"
+    );
+
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--net", "--uts", "sh", "-c", &script, "sh"]).args(calls);
+    command.env("SALT_CALL", python.with_file_name("salt-call"));
+    let output = command.env("OURS", env!("CARGO_BIN_EXE_saltern-minion")).output().expect("runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    pairs_of_returns(&output.stdout)
+}
+
+/// Asserts that both engines have returned the same grains, apart from the documented differences.
+#[track_caller]
+fn assert_same_grains(host: &str, [salt, ours]: &[Value; 2]) {
+    let differing = saltern_minion::grains::DIFFERING_GRAINS;
+    let is_compared = |name: &&String| {
+        *name != "saltern_version" && !differing.iter().any(|grain| grain.name == *name)
+    };
+
+    let names = [salt, ours].into_iter().flat_map(|all| all.as_object().expect(host).keys());
+    let different: std::collections::BTreeSet<String> = names
+        .filter(is_compared)
+        .filter(|name| salt.get(name) != ours.get(name))
+        .map(|name| format!("{name}: Salt has {}, and we have {}", salt[name], ours[name]))
+        .collect();
+    assert!(different.is_empty(), "{host}: {different:#?}");
+    for grain in differing.iter().filter(|grain| grain.is_absent) {
+        assert!(salt.get(grain.name).is_some() && ours.get(grain.name).is_none(), "{}", grain.name);
+    }
+}
+
+#[test]
+fn grains_equal_salts_with_the_release_files_of_each_distribution() {
+    for entry in std::fs::read_dir(salt_reference_path("releases")).expect("a directory") {
+        let dir = entry.expect("an entry").path().display().to_string();
+        let prepare = format!("rm -f /etc/*-release /etc/debian_version; cp '{dir}'/* /etc");
+
+        assert_same_grains(&dir, &call_both_in_namespaces(&prepare, &["grains.items"])[0]);
+    }
+}
+
+#[test]
+fn grains_and_network_functions_equal_salts_on_a_host_with_several_addresses() {
+    let prepare = "
+        hostname web; echo '10.1.0.9 web.example.org web' > /etc/hosts; rm -f /etc/resolv.conf
+        printf 'nameserver ::1\\nsearch a b\\nsearch c\\noptions ndots:2 rotate\\n' > /etc/resolv.conf
+        ip link add eth0 type veth peer name eth1; ip link set eth0 addrgenmode none up
+        ip address add 10.1.0.9/16 broadcast + dev eth0
+        ip address add 10.1.0.2/16 dev eth0 label eth0:1
+        ip address add 9.9.9.9/24 dev eth0
+        ip address add 2001:db8::9/64 dev eth0 nodad
+        ip route add default via 10.1.0.1";
+    let calls = [
+        "grains.items",
+        "network.interfaces",
+        "network.interface_ip eth0",
+        "network.ip_addrs e* type=private",
+        "network.ip_addrs6",
+        "network.subnets",
+        "network.default_route inet",
+    ];
+
+    let returns = call_both_in_namespaces(&format!("set -f; {prepare}"), &calls);
+
+    assert_same_grains("namespace", &returns[0]);
+    for (call, [salt, ours]) in calls.iter().zip(&returns).skip(1) {
+        assert_eq!(salt, ours, "{call}");
+    }
+}
+
+#[test]
+fn grains_equal_salts_on_the_throwaway_machine() {
+    let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
+    let mount = format!("{}:/opt/ours", program.parent().expect("a directory").display());
+    let variables = ["SALT_CALL=salt-call", "OURS=/opt/ours/saltern-minion", "CALL=grains.items"];
+
+    let mut machine = Command::new(salt_reference_path("machine"));
+    machine.args(["-m", &mount, "env"]).args(variables).args(["sh", "-c", CALL_BOTH]);
+    let output = machine.output().expect("runs");
+
+    assert_same_grains("machine", &pairs_of_returns(&output.stderr)[0]);
 }

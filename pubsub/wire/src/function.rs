@@ -185,7 +185,7 @@ impl Invocation {
             }
         }
 
-        catalog::sets_grain(&self.function)
+        catalog::has(&self.function, Flag::SetsGrain)
             && !self.arguments.iter().chain(self.keywords.values()).all(is_plain)
     }
 

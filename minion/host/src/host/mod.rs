@@ -98,6 +98,17 @@ impl Host {
         self.context.grains.get(name).and_then(Value::as_str)
     }
 
+    /// Returns the current grains. Unlike those of the context, they include the changes that earlier states of this run have made.
+    ///
+    /// Fails if the pillar of the run cannot be loaded.
+    pub fn grains(&self) -> Result<saltern_wire::Map, FunctionError> {
+        let call = crate::Invocation { function: "grains.items".into(), ..Default::default() };
+        match self.tree.call(&call).transpose()?.map(|returned| returned.value) {
+            Some(Value::Object(grains)) => Ok(grains),
+            _ => Ok((*self.context.grains).clone()),
+        }
+    }
+
     /// Runs a read-only program and returns its output.
     ///
     /// Fails if the program cannot be started or the run is stopped. A non-zero exit code is not an

@@ -207,17 +207,9 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
         values.push(require_value("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
     }
 
-    // Look up each nested grain by converting its key to a JSON pointer.
     for key in args.texts("contents_grains")? {
-        let pointer: String = key
-            .split(&delimiter)
-            .map(|part| format!("/{}", part.replace('~', "~0").replace('/', "~1")))
-            .collect();
-        values.push(require_value(
-            "Grain",
-            &key,
-            json!(json!(*host.context.grains).pointer(&pointer)),
-        )?);
+        let grain = crate::grains::lookup(&host.grains()?, &key, &delimiter).cloned();
+        values.push(require_value("Grain", &key, grain.unwrap_or_default())?);
     }
 
     Ok(match values.len() {

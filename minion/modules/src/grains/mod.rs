@@ -1,13 +1,25 @@
-//! `grains.*`: facts about the host. This module collects and reads them. The agent implements the
-//! functions that set a grain, because it stores the grains and reports them to the masters.
+//! `grains.*`: facts about the host. This module collects and reads them, and decides how the functions that set a grain change them. The agent and the state engine store those changes.
 
+mod addresses;
+mod differences;
+mod distribution;
+mod edit;
 mod facts;
-mod formulas;
+mod hardware;
+mod lookup;
+mod probe;
+mod states;
+mod system;
+mod virtualization;
 
+pub use differences::{DIFFERING_GRAINS, DifferingGrain};
+pub use edit::{Edit, is_setter};
 pub use facts::{
     CUSTOM_GRAINS_FILE, RESERVED_GRAINS, digest, facts_with_tree, host_facts, hostname,
-    merge_layers,
+    merge_layers, reported, too_large,
 };
+pub(crate) use lookup::lookup;
+pub(crate) use states::STATES;
 
 use super::{Args, ArgumentError, Context, Function, FunctionResult};
 use saltern_wire::{Map, Value};
@@ -18,31 +30,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::immediate("grains.items", items),
 ];
 
-/// Returns the grain `key`. If no grain has exactly that name, `key` is split at `delimiter` and
-/// followed through nested maps and lists.
-fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> {
-    if let Some(value) = grains.get(key) {
-        return Some(value);
-    }
-
-    let mut parts = key.split(delimiter);
-    let mut current = grains.get(parts.next()?)?;
-    for part in parts {
-        current = match current {
-            Value::Object(map) => map.get(part)?,
-            Value::Array(items) => items.get(part.parse::<usize>().ok()?)?,
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return None,
-        };
-    }
-    Some(current)
-}
-
 /// Returns the grain `key`, using the arguments `delimiter` and `default`. A missing grain gives
 /// `default`, or an empty string.
 fn value_or_default(context: &Context, args: &Args, key: &str) -> Result<Value, ArgumentError> {
-    let delimiter =
-        args.text("delimiter")?.filter(|text| !text.is_empty()).unwrap_or_else(|| ":".into());
-    let value = lookup(&context.grains, key, &delimiter).or_else(|| args.get("default"));
+    let found = lookup(&context.grains, key, &lookup::delimiter(args)?);
+    let default = args.get("default").or(args.was_passed("default").then_some(&Value::Null));
+    let value = found.or(default);
     Ok(value.cloned().unwrap_or_else(|| Value::String(String::new())))
 }
 
@@ -59,30 +52,21 @@ fn item(context: &Context, args: &Args) -> FunctionResult {
         let value = value_or_default(context, args, &key)?;
         all.insert(key, value);
     }
-    Ok(Value::Object(all).into())
+    sanitized(all, args)
 }
 
-fn items(context: &Context, _: &Args) -> FunctionResult {
-    Ok(Value::Object((*context.grains).clone()).into())
+fn items(context: &Context, args: &Args) -> FunctionResult {
+    sanitized((*context.grains).clone(), args)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn lookup_follows_colons_into_nested_grains() {
-        let grains =
-            json!({"a": {"b": [1, {"c": 2}]}, "x:y": 3}).as_object().expect("a mapping").clone();
-        for (key, expected) in [
-            ("a:b:1:c", Some(json!(2))),
-            ("x:y", Some(json!(3))),
-            ("a:z", None),
-            ("q", None),
-            ("a:b:9", None),
-        ] {
-            assert_eq!(lookup(&grains, key, ":").cloned(), expected, "{key}");
+/// Returns `grains`, without the names that identify the host if the argument `sanitize` is true.
+fn sanitized(mut grains: Map, args: &Args) -> FunctionResult {
+    if args.flag("sanitize", false)? {
+        for (name, value) in &mut grains {
+            if let Some(text) = saltern_wire::sanitize::grain(name, &crate::python::text(value)) {
+                *value = text.into();
+            }
         }
     }
+    Ok(Value::Object(grains).into())
 }

@@ -18,6 +18,9 @@ pub(crate) fn template_error(message: impl Into<String>) -> Error {
     crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
+/// A function that returns the value of a missing key, or `None` if the key stays missing. It fails if templates must not read the key.
+type Fallback = fn(&str) -> Option<Result<Value, Error>>;
+
 /// A shared, mutable map that behaves like a Python `dict`.
 #[derive(Debug, Default)]
 pub struct Map {
@@ -25,6 +28,8 @@ pub struct Map {
     /// Whether the map acts as Python's `OrderedDict` instead of a `dict`. The `yaml` filter sorts
     /// only the keys of a `dict`.
     ordered: bool,
+    /// The function that gives a template the value of a key that the map lacks. Only `opts` has one.
+    fallback: Option<Fallback>,
 }
 
 /// A shared, mutable list that behaves like a Python `list`.
@@ -40,7 +45,28 @@ impl Map {
     /// Creates a map and wraps it in a template value. Set `ordered` for pillar and SLS data, so
     /// that the `yaml` filter keeps the order of its keys instead of sorting them.
     pub fn value(entries: IndexMap<Value, Value>, ordered: bool) -> Value {
-        Value::from_object(Self { entries: RwLock::new(entries), ordered })
+        Value::from_object(Self { entries: RwLock::new(entries), ordered, fallback: None })
+    }
+
+    /// Copies the map `source` into one in which templates also find the keys that `fallback` has a value for.
+    pub(crate) fn with_fallback(source: &Value, fallback: Fallback) -> Value {
+        let entries = RwLock::new(pairs(source).into_iter().collect());
+        Value::from_object(Self { entries, ordered: false, fallback: Some(fallback) })
+    }
+
+    /// Returns the value that a template reads for `key`. Fails if the fallback does.
+    fn read(&self, key: &Value) -> Option<Result<Value, Error>> {
+        self.get(key).map(Ok).or_else(|| self.fallback?(key.as_str()?))
+    }
+
+    /// Returns the value that a template reads for `key`. An error becomes an invalid value, which Jinja raises.
+    fn get_or_fallback(&self, key: &Value) -> Option<Value> {
+        self.read(key).map(|found| found.unwrap_or_else(Value::from))
+    }
+
+    /// Removes `key`, if the map has it.
+    pub(crate) fn remove(&self, key: &Value) {
+        self.with_entries(|own| own.shift_remove(key));
     }
 
     /// Returns whether the `yaml` filter keeps the order of this map's keys instead of sorting
@@ -109,6 +135,9 @@ pub(crate) fn tuple(items: impl IntoIterator<Item = Value>) -> Value {
 
 /// Returns the value of `key` in `map`. Returns `None` if the key is missing or `map` is not a map.
 pub(crate) fn get(map: &Value, key: impl Into<Value>) -> Option<Value> {
+    if let Some(own) = map.downcast_object_ref::<Map>() {
+        return own.get(&key.into());
+    }
     map.as_object().filter(|_| map.kind() == ValueKind::Map)?.get_value(&key.into())
 }
 
@@ -236,7 +265,7 @@ impl Object for Map {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        self.get(key)
+        self.get_or_fallback(key)
     }
 
     /// Looks up the attribute `map.key`. If the map has no such key, the name of a method such as
@@ -244,7 +273,7 @@ impl Object for Map {
     ///
     /// The test `'items' in map` does not use this function, so it finds only real keys.
     fn get_value_by_str(self: &Arc<Self>, key: &str) -> Option<Value> {
-        self.get(&key.into()).or_else(|| {
+        self.get_or_fallback(&key.into()).or_else(|| {
             let name = *MAP_METHODS.iter().find(|name| **name == key)?;
             Some(Value::from_object(BoundMapMethod { map: self.clone(), name: name.into() }))
         })
@@ -273,10 +302,8 @@ impl Object for Map {
         match name {
             "get" => {
                 let (key, default): (Value, Option<Value>) = from_args(args)?;
-                Ok(self
-                    .get(&key)
-                    .or_else(|| default.map(|value| to_mutable(&value)))
-                    .unwrap_or(none))
+                let found = self.read(&key).transpose()?;
+                Ok(found.or_else(|| default.map(|value| to_mutable(&value))).unwrap_or(none))
             }
             "items" => Ok(List::view(
                 "dict_items",

@@ -6,6 +6,7 @@
 
 use super::Renderer;
 use super::arguments::{Arguments, KEYWORD_ONLY};
+use super::config;
 use super::filters::{self, digest, random_string, strftime};
 use crate::BASE;
 use crate::data::{
@@ -17,6 +18,7 @@ use crate::error::{Error, ErrorKind};
 use crate::matcher::parse_network;
 use saltern_wire::catalog;
 use saltern_wire::function::Invocation;
+use std::net::IpAddr;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
 
@@ -69,29 +71,49 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         // Reading the pillar, the grains and the configuration.
         ("pillar", "get" | "fetch") => pillar_get,
         ("pillar", "keys") => pillar_keys,
-        ("pillar", "obfuscate") => |scope, _| Ok(obfuscate(scope.data())),
+        ("pillar", "obfuscate") => |scope, arguments| Ok(obfuscate(&item(scope, arguments)?)),
         ("pillar", "raw") => |scope, arguments| match arguments.truthy(0, "key") {
             Some(key) => Ok(get(scope.data(), key).unwrap_or_else(empty_map)),
             None => Ok(scope.data().clone()),
         },
-        ("grains", "get") => {
+        ("grains", "get" | "fetch") => {
             |scope, arguments| Ok(or_default(scope.lookup_key(arguments, 2)?, arguments))
         }
         ("grains", "has_value") => {
             |scope, arguments| Ok(scope.lookup_key(arguments, KEYWORD_ONLY)?.is_some().into())
         }
         ("grains", "equals") => |scope, arguments| {
-            Ok((scope.lookup_key(arguments, KEYWORD_ONLY)?.as_ref().map(python_str)
-                == Some(arguments.text(1, "value")?))
-            .into())
+            let grain = scope.lookup_key(arguments, KEYWORD_ONLY)?.as_ref().map(python_str);
+            Ok((grain.unwrap_or_default() == arguments.text(1, "value")?).into())
         },
         ("pillar" | "grains", "item" | "items" | "data") => item,
-        ("pillar" | "grains", "ls") => {
-            |scope, _| Ok(list_of(pairs(scope.data()).into_iter().map(|(key, _)| key)))
-        }
+        ("pillar", "ls") => |scope, arguments| {
+            Ok(list_of(pairs(&item(scope, arguments)?).into_iter().map(|(key, _)| key)))
+        },
+        ("grains", "ls") => |scope, _| {
+            let mut names: Vec<Value> =
+                pairs(scope.data()).into_iter().map(|(key, _)| key).collect();
+            names.sort();
+            Ok(list_of(names))
+        },
         ("pillar" | "grains", "filter_by") => filter_by,
-        ("config", "get") => config_get,
-        ("config", "option") => config_option,
+        ("config", "get") => {
+            |scope, arguments| config::get_setting(scope.renderer.minion(), arguments)
+        }
+        ("config", "option") => {
+            |scope, arguments| config::option(scope.renderer.minion(), arguments)
+        }
+        ("config", "merge") => |scope, arguments| config::merge(scope.renderer.minion(), arguments),
+        ("config", "items") => |scope, _| Ok(config::all_options(scope.renderer.minion())),
+        ("config", "dot_vals") => {
+            |scope, arguments| config::with_prefix(scope.renderer.minion(), arguments)
+        }
+        ("config", "backup_mode") => {
+            |scope, arguments| config::backup_mode(scope.renderer.minion(), arguments)
+        }
+        ("config", "manage_mode") => |_, arguments| config::normalize_mode(arguments),
+        ("config", "valid_fileproto") => |_, arguments| config::is_file_url(arguments),
+        ("defaults", "get") => defaults_get,
         // Merging, rendering and serializing data.
         ("defaults", "merge") => defaults_merge,
         ("defaults", "update") => defaults_update,
@@ -135,8 +157,24 @@ fn implementation(name: &str) -> Option<BuiltInFn> {
         ("match", "search_by") => match_search_by,
         ("network", "ip_in_subnet") => ip_in_subnet,
         ("network", "calc_net") => calc_net,
+        ("network", "convert_cidr") => convert_cidr,
+        ("network", "is_loopback") => {
+            |_, arguments| Ok(ip_address(arguments)?.is_loopback().into())
+        }
+        ("network", "is_private") => {
+            |_, arguments| Ok(saltern_wire::network::is_private(ip_address(arguments)?).into())
+        }
+        ("network", "reverse_ip") => reverse_ip,
         // Digests, randomness, the time and logging.
         ("hashutil", "digest" | "md5_digest" | "sha256_digest" | "sha512_digest") => hash_text,
+        ("hashutil", "base64_b64encode") => {
+            |_, arguments| Ok(filters::base64_encode(&arguments.required(0, "instr")?).into())
+        }
+        ("hashutil", "base64_encodestring") => base64_lines,
+        ("hashutil", "base64_b64decode" | "base64_decodestring") => {
+            |_, arguments| filters::base64_decode(&arguments.required(0, "instr")?)
+        }
+        ("hashutil", "hmac_compute" | "hmac_signature") => hmac,
         ("random", "get_str") => {
             |scope, arguments| random_string(&*scope.renderer.0.host, arguments)
         }
@@ -189,19 +227,14 @@ impl CallScope<'_> {
         ))
     }
 
-    /// Returns the maps that the `config.*` functions search, highest precedence first: options,
-    /// grains and pillar. An argument such as `omit_grains` leaves a map out.
-    fn config_layers<'a>(&'a self, arguments: &'a Arguments) -> impl Iterator<Item = &'a Value> {
-        let minion = &self.renderer.0.minion;
-        let layers = [
-            ("omit_opts", &minion.options),
-            ("omit_grains", &minion.grains),
-            ("omit_pillar", &minion.pillar),
-        ];
-        layers
-            .into_iter()
-            .filter(|(omit, _)| !arguments.flag(KEYWORD_ONLY, omit, false))
-            .map(|(_, layer)| layer)
+    /// Fails if the argument `pillarenv` at `position` asks for another pillar than the one that is loaded.
+    fn require_own_pillar(&self, arguments: &Arguments, position: usize) -> Result<()> {
+        match arguments.truthy(position, "pillarenv") {
+            Some(name) if name != self.renderer.option("pillarenv") => Err(template_error(
+                "a template can only read the pillar of its own run; pass pillarenv to the job instead",
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Reads the file that the argument `path` names. A `salt://` URL is read from the tree, and
@@ -258,15 +291,15 @@ fn require_map(value: Value) -> Result {
 /// Implements `pillar.get`. With `merge=True`, the pillar's value is merged over a default of the
 /// same type.
 fn pillar_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    scope.require_own_pillar(arguments, 5)?;
     match (scope.lookup_key(arguments, 4)?, arguments.get(1, "default")) {
         (Some(found), Some(default))
             if arguments.flag(2, "merge", false) && default.kind() == found.kind() =>
         {
-            let merge_lists = arguments.flag(
-                3,
-                "merge_nested_lists",
-                scope.renderer.option("pillar_merge_lists").is_true(),
-            );
+            let merge_lists = arguments.get(3, "merge_nested_lists").filter(|flag| !flag.is_none());
+            let merge_lists = merge_lists
+                .unwrap_or_else(|| scope.renderer.option("pillar_merge_lists"))
+                .is_true();
             Ok(merge(&default, &found, merge_lists || found.kind() == ValueKind::Seq))
         }
         (None, None) if scope.renderer.option("pillar_raise_on_missing").is_true() => {
@@ -303,19 +336,38 @@ fn obfuscate(value: &Value) -> Value {
     }
 }
 
-/// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the
-/// requested keys. Without arguments, `items` and `data` return all the data.
+/// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the requested keys. Without keys, every function but `item` returns all the data.
 fn item(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    if arguments.positional.is_empty() && scope.short_name() != "item" {
-        return Ok(scope.data().clone());
-    }
+    scope.require_own_pillar(arguments, KEYWORD_ONLY)?;
 
-    let default = arguments.get(KEYWORD_ONLY, "default").unwrap_or_else(|| "".into());
-    let value = |key| {
-        lookup_path(scope.data(), key, &arguments.delimiter(KEYWORD_ONLY))
-            .unwrap_or_else(|| default.clone())
+    // `grains.items` takes `sanitize` where the other functions take keys.
+    let is_all_grains = scope.function == "grains.items";
+    let selected = if is_all_grains
+        || (arguments.positional.is_empty() && scope.short_name() != "item")
+    {
+        let merge_lists = scope.renderer.option("pillar_merge_lists").is_true();
+        match arguments.truthy(KEYWORD_ONLY, "pillar") {
+            Some(over) => merge(scope.data(), &require_map(over)?, merge_lists),
+            None => scope.data().clone(),
+        }
+    } else {
+        let default = arguments.get(KEYWORD_ONLY, "default");
+        let default = default.filter(|value| !value.is_none() || scope.function == "grains.item");
+        let default = default.unwrap_or_else(|| "".into());
+        let value = |key| {
+            lookup_path(scope.data(), key, &arguments.delimiter(KEYWORD_ONLY))
+                .unwrap_or_else(|| default.clone())
+        };
+        map_of(arguments.positional.iter().map(|key| (key.clone(), value(key))))
     };
-    Ok(map_of(arguments.positional.iter().map(|key| (key.clone(), value(key)))))
+
+    if !arguments.flag(if is_all_grains { 0 } else { KEYWORD_ONLY }, "sanitize", false) {
+        return Ok(selected);
+    }
+    Ok(map_of(pairs(&selected).into_iter().map(|(name, value)| {
+        let hidden = saltern_wire::sanitize::grain(&python_str(&name), &python_str(&value));
+        (name, hidden.map_or(value, Value::from))
+    })))
 }
 
 /// Implements `grains.filter_by` and `pillar.filter_by`, which select an entry of `lookup_dict` by
@@ -372,35 +424,25 @@ fn filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     }
 }
 
-/// Implements `config.get`, which looks up a nested key in the options, the grains and the pillar.
-/// Returns the first value found, or merges all values if `merge` asks for that.
-fn config_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let key = arguments.required(0, "key")?;
-    let delimiter = arguments.delimiter(2);
-    let found: Vec<Value> = scope
-        .config_layers(arguments)
-        .filter_map(|layer| lookup_path(layer, &key, &delimiter))
-        .collect();
-    if !found.is_empty()
-        && arguments.truthy(3, "merge").is_some_and(|strategy| python_str(&strategy) != "overwrite")
-    {
-        // Merge into a new plain map, so that the `yaml` filter sorts the result.
-        return Ok(found
-            .iter()
-            .rev()
-            .fold(empty_map(), |weak, strong| merge_in_place(&weak, strong, false)));
-    }
-    Ok(or_default(found.into_iter().next(), arguments))
-}
+/// Implements `defaults.get`. The first part of the key is a directory of the environment `base`, and the rest is a nested key in its `defaults.yaml` or `defaults.json`.
+fn defaults_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let key = arguments.text(0, "key")?;
+    let (formula, path) = key.split_once(':').unwrap_or((&key, ""));
 
-/// Implements `config.option`, which returns the first value of a top-level key in the options, the
-/// grains and the pillar.
-fn config_option(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let key = arguments.required(0, "value")?;
-    Ok(or_default(
-        scope.config_layers(arguments).find_map(|layer| get(layer, key.clone())),
-        arguments,
-    ))
+    let mut defaults = Value::from(());
+    for format in ["yaml", "json"] {
+        let url = format!("salt://{formula}/defaults.{format}");
+        if let Some(bytes) = scope.read_path(&url, BASE)? {
+            let parsed = filters::parse_content(format, &String::from_utf8_lossy(&bytes))?;
+            defaults = if parsed.is_true() { parsed } else { empty_map() };
+            break;
+        }
+    }
+
+    if path.is_empty() {
+        return Ok(defaults);
+    }
+    Ok(or_default(lookup_path(&defaults, &path.into(), ":"), arguments))
 }
 
 /// Returns the map that `defaults.merge` or `defaults.update` changes. This is the argument `dest`,
@@ -408,20 +450,24 @@ fn config_option(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 fn destination(arguments: &Arguments) -> Result {
     match (arguments.required(0, "dest")?, arguments.flag(3, "in_place", true)) {
         (into, true) => require_map(into),
-        (into, false) => map_or_empty(deep_copy(&into)),
+        (into, false) => map_or_empty(deep_copy(&into), arguments),
     }
 }
 
-/// Returns `value` as a mutable map, treating none as an empty map. Fails for any other type.
-fn map_or_empty(value: Value) -> Result {
-    if value.is_none() { Ok(empty_map()) } else { require_map(value) }
+/// Returns `value` as a mutable map, treating none as an empty map unless the argument `convert_none` is false. Fails for any other type.
+fn map_or_empty(value: Value, arguments: &Arguments) -> Result {
+    if value.is_none() && arguments.flag(4, "convert_none", true) {
+        Ok(empty_map())
+    } else {
+        require_map(value)
+    }
 }
 
 /// Implements `defaults.merge`, which merges the map `src` into the map `dest`.
 fn defaults_merge(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     Ok(merge_in_place(
         &destination(arguments)?,
-        &map_or_empty(arguments.required(1, "src")?)?,
+        &map_or_empty(arguments.required(1, "src")?, arguments)?,
         arguments.flag(2, "merge_lists", false),
     ))
 }
@@ -430,12 +476,16 @@ fn defaults_merge(_: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// `defaults`.
 fn defaults_update(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let nodes = destination(arguments)?;
-    let defaults = map_or_empty(arguments.required(1, "defaults")?)?;
+    let defaults = map_or_empty(arguments.required(1, "defaults")?, arguments)?;
     if let Some(map) = nodes.downcast_object_ref::<Map>() {
         for (name, node) in map.entries() {
             map.insert(
                 name,
-                merge(&defaults, &map_or_empty(node)?, arguments.flag(2, "merge_lists", true)),
+                merge(
+                    &defaults,
+                    &map_or_empty(node, arguments)?,
+                    arguments.flag(2, "merge_lists", true),
+                ),
             );
         }
     }
@@ -753,6 +803,52 @@ fn ip_in_subnet(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let both = parse_network(&arguments.text(0, "ip_addr")?)
         .zip(parse_network(&arguments.text(1, "cidr")?));
     Ok(both.is_some_and(|(address, subnet)| subnet.contains(&address.addr())).into())
+}
+
+/// Implements `hashutil.base64_encodestring`, which ends each line of at most 76 characters with a line feed, as MIME does.
+fn base64_lines(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let encoded = filters::base64_encode(&arguments.required(0, "instr")?);
+    let lines = encoded.as_bytes().chunks(76).map(|line| String::from_utf8_lossy(line) + "\n");
+    Ok(lines.collect::<String>().into())
+}
+
+/// Implements `hashutil.hmac_compute`, which returns a signature in hexadecimal, and `hashutil.hmac_signature`, which verifies one in Base64.
+fn hmac(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let secret = arguments.text(1, "shared_secret")?;
+    let signature = filters::hmac(&arguments.required(0, "string")?, &secret)?;
+    if scope.short_name() == "hmac_compute" {
+        return Ok(hex::encode(signature).into());
+    }
+
+    let encoded = filters::base64_encode(&Value::from_bytes(signature));
+    Ok((encoded == arguments.text(2, "challenge_hmac")?).into())
+}
+
+/// Returns the argument `ip_addr`. Fails if it is not an IP address.
+fn ip_address(arguments: &Arguments) -> Result<IpAddr> {
+    let text = arguments.text(0, "ip_addr")?;
+    text.parse().map_err(|_| {
+        template_error(format!("'{text}' does not appear to be an IPv4 or IPv6 address"))
+    })
+}
+
+/// Implements `network.reverse_ip`, which returns the name of an address's PTR record.
+fn reverse_ip(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let (labels, zone): (Vec<String>, &str) = match ip_address(arguments)? {
+        IpAddr::V4(v4) => (v4.octets().iter().rev().map(u8::to_string).collect(), "in-addr.arpa"),
+        IpAddr::V6(v6) => {
+            (hex::encode(v6.octets()).chars().rev().map(String::from).collect(), "ip6.arpa")
+        }
+    };
+    Ok(format!("{}.{zone}", labels.join(".")).into())
+}
+
+/// Implements `network.convert_cidr`, which returns the address, netmask and broadcast address of a network.
+fn convert_cidr(_: &CallScope<'_>, arguments: &Arguments) -> Result {
+    let net = filters::parse_subnet(&arguments.text(0, "cidr")?)?;
+    let parts =
+        [("network", net.network()), ("netmask", net.netmask()), ("broadcast", net.broadcast())];
+    Ok(map_of(parts.map(|(name, address)| (name, Value::from(address.to_string())))))
 }
 
 /// Implements `network.calc_net`, which returns the network of an address in CIDR notation.

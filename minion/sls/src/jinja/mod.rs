@@ -12,6 +12,7 @@
 )]
 
 mod arguments;
+mod config;
 mod document;
 mod encrypted;
 mod environment;
@@ -218,6 +219,7 @@ impl Renderer {
     ) -> Self {
         let [grains, pillar, pillar_of_sls, options] =
             [&minion.grains, &minion.pillar, &minion.pillar, &minion.options].map(deep_copy);
+        let options = data::Map::with_fallback(&options, crate::options::default_of);
         let minion = Minion { grains, pillar, options };
         Self(Arc::new(RendererInner {
             tree,
@@ -243,6 +245,15 @@ impl Renderer {
     /// Returns the data of the minion for which templates are rendered.
     pub fn minion(&self) -> &Minion {
         &self.0.minion
+    }
+
+    /// Sets the grain `name` for all later renderings, or removes it if `value` is `None`.
+    pub fn set_grain(&self, name: &str, value: Option<Value>) {
+        let Some(grains) = self.0.minion.grains.downcast_object_ref::<data::Map>() else { return };
+        match value {
+            Some(value) => grains.insert(name.into(), value),
+            None => grains.remove(&name.into()),
+        }
     }
 
     /// Returns the minion's pillar, including any changes that templates have made to it.

@@ -136,6 +136,12 @@ fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError>
         config.grains = grains;
     }
 
+    // As in Salt, the grain `master` repeats the configuration key.
+    if let Some(master) = config.states.options.get("master") {
+        config.grains.entry("master").or_insert_with(|| master.clone());
+        config.states.salt.grains.clone_from(&config.grains);
+    }
+
     for (key, label, field) in
         [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)]
     {
@@ -360,7 +366,10 @@ mod tests {
 
         assert_eq!(config.id.as_str(), "c");
         assert_eq!(config.log_level, "warn");
-        assert_eq!(Value::Object(config.grains), json!({"role": "web", "dc": "y"}));
+        assert_eq!(
+            Value::Object(config.grains),
+            json!({"role": "web", "dc": "y", "master": ["m1", "m2:7"]})
+        );
         assert_eq!(
             config.masters.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["m1:4506", "m2:7"]
@@ -466,7 +475,7 @@ mod tests {
         let config = load_yaml(yaml, &[("SALTERN_MINION_MASTER", "")]).expect("valid");
         assert_eq!(
             Value::Object(config.grains),
-            json!({"python": "3.10", "rack": "007", "commit": "8e12345", "cores": 4})
+            json!({"python": "3.10", "rack": "007", "commit": "8e12345", "cores": 4, "master": ["a", "b"]})
         );
         assert_eq!(
             (&config.mine_functions[0].arguments[0], config.masters.len()),

@@ -255,11 +255,15 @@ impl Engine {
     /// again.
     pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
+        let reloads_grains = !call.test && call.state.flag("reload_grains") == Some(true);
         let report = if self.is_bridged(&call.state) {
             self.call_state_in_salt(call)
         } else {
             self.call_built_in(call)
         }?;
+        if reloads_grains {
+            self.run_context.reload_grains()?;
+        }
         if reloads {
             self.run_context.forget_pillar();
         }

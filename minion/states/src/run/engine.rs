@@ -90,6 +90,8 @@ pub(super) struct RunContext {
     /// result.
     pub mine_cache: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     pub templates: Arc<TemplateHost>,
+    /// The minion's grains, with the changes that this call has made.
+    pub grains: RefCell<Arc<Map>>,
     /// The minion's options, overridden by the options of the call.
     pub options: RefCell<Map>,
     /// The pillar data given in the call's `pillar` argument.
@@ -164,6 +166,9 @@ impl Engine {
             "pillar_roots": by_environment(&settings.pillar_roots),
             "cachedir": data_dir.to_string_lossy(),
             "config_dir": "/etc/saltern",
+            "__role": "minion",
+            "local": remote.is_none(),
+            "user": context.grains.get("username"),
         });
 
         let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
@@ -183,6 +188,7 @@ impl Engine {
             options: RefCell::new(
                 options.map(|(key, value)| (key.clone(), value.clone())).collect(),
             ),
+            grains: RefCell::new(Arc::clone(&context.grains)),
             pillar_override: RefCell::default(),
             is_mocked: Cell::default(),
             master_pillar: RefCell::default(),
@@ -314,12 +320,9 @@ impl RunContext {
         self.add_cluster_nodegroups();
         let files = self.files();
         let keep_key_order = false;
-        let [grains, pillar, options] = [
-            &*self.templates.context.grains,
-            &*self.pillar_override.borrow(),
-            &*self.options.borrow(),
-        ]
-        .map(|map| from_json(&map.clone().into(), keep_key_order));
+        let [grains, pillar, options] =
+            [&**self.grains.borrow(), &*self.pillar_override.borrow(), &*self.options.borrow()]
+                .map(|map| from_json(&map.clone().into(), keep_key_order));
         let minion = Minion { grains, pillar, options };
 
         // With masters, the pillar is rendered by a master.
@@ -448,7 +451,7 @@ impl modules::Tree for RunContext {
     fn setting(&self, layer: Layer, key: &str) -> Option<Value> {
         match layer {
             Layer::Config => modules::limits::find_nested(&self.options.borrow(), key),
-            Layer::Grains => modules::limits::find_nested(&self.templates.context.grains, key),
+            Layer::Grains => modules::limits::find_nested(&self.grains.borrow(), key),
             // As in Salt, a pillar that does not render has no options.
             Layer::Pillar => limits::lookup(self.renderer().ok()?.minion(), layer, key),
         }
@@ -504,6 +507,9 @@ impl modules::Tree for RunContext {
             ));
         }
 
+        if modules::grains::is_setter(&call.function) {
+            return Some(self.edit_grains(call));
+        }
         if let Some(result) = self.call_agent(call) {
             return Some(result.map(Into::into).map_err(failed));
         }
@@ -525,7 +531,7 @@ impl modules::Tree for RunContext {
 impl TemplateHost {
     /// Returns whether templates and states can call `function` without the help of stock Salt.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
-        if Renderer::has_function(function) {
+        if Renderer::has_function(function) || modules::grains::is_setter(function) {
             return true;
         }
 

@@ -107,7 +107,15 @@ impl Engine {
             // Functions such as `pillar.items` mask their values unless `unmask` is set.
             None => {
                 let mut returned = modules::call(&self.host, call)?;
-                if entry.has_parameter("unmask") && !args.flag("unmask", false)? {
+                let is_shown = match entry.name {
+                    "pillar.keys" | "pillar.ls" | "pillar.obfuscate" => true,
+                    "pillar.raw" => args.flag("unmask", true)?,
+                    "pillar.items" | "pillar.data" if args.rest().is_empty() => {
+                        args.flag("unmask", self.run_context.option("pillar_mask_output") == false)?
+                    }
+                    _ => !entry.has_parameter("unmask") || args.flag("unmask", false)?,
+                };
+                if !is_shown {
                     mask(&mut returned.value);
                 }
                 Ok(returned)

@@ -23,6 +23,7 @@ mod controls;
 mod disabled;
 mod engine;
 mod functions;
+mod grains;
 mod limits;
 mod lock;
 mod parallel;
@@ -83,7 +84,9 @@ pub async fn run(
     let needs_engine = match catalog::runner_of(&call.function) {
         Some(Runner::Engine) => true,
         Some(Runner::Module) => modules::takes_host(&call.function),
-        Some(Runner::Agent) => location.masters.is_some(),
+        Some(Runner::Agent) => {
+            location.masters.is_some() || modules::grains::is_setter(&call.function)
+        }
         None => policy::is_bridged(&settings.salt, &call.function),
     };
 

@@ -250,6 +250,7 @@ fn changes_inputs(state: &State) -> bool {
     let may_change = |function: &str| catalog::runner_of(function) != Some(Runner::Module);
     let calls = if state.module == "module" { module_calls(state) } else { Vec::new() };
     state.module == "grains"
+        || state.flag("reload_grains") == Some(true)
         || state.function == "accumulated"
         || calls.iter().any(|call| may_change(&call.function))
 }

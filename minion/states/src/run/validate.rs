@@ -45,7 +45,7 @@ const GLOBAL_ARGUMENTS: [&str; 21] = [
 
 /// The global state arguments that are supported neither by the built-in engine nor when stock Salt
 /// runs the state.
-const UNSUPPORTED_ARGUMENTS: [&str; 2] = ["fire_event", "reload_grains"];
+const UNSUPPORTED_ARGUMENTS: [&str; 1] = ["fire_event"];
 
 /// The state modules that need Salt's own master or minion daemon.
 const DAEMON_STATE_MODULES: [&str; 4] = ["salt", "event", "schedule", "beacon"];

@@ -193,7 +193,7 @@ fn each_function_selects_its_states() {
             json!("**********"),
         ),
         ("pillar.items", "/db/password", json!("**********")),
-        ("pillar.raw db", "/password", json!("**********")),
+        ("pillar.raw db unmask=False", "/password", json!("**********")),
         ("pillar.get db:password unmask=True", "", json!("secret")),
         ("pillar.item db:password unmask=True", "/db:password", json!("secret")),
         ("pillar.obfuscate", "/db/password", json!("<str>")),
@@ -606,6 +606,7 @@ fn arguments_that_can_inject_code_require_permission_for_cmd_run() {
         ("grains.setval key=role 'val=x; id'", true),
         ("grains.setval packages '[{vim: [{unless: id}]}]'", true),
         ("grains.append roles '$(id)'", true),
+        ("grains.set packagesXunless id delimiter=X", true),
         ("mine.send x mine_function=grains.setval role 'x; id'", true),
         ("grains.get 'a:b c'", false),
     ] {

@@ -2,9 +2,11 @@
 
 mod cases;
 mod command;
+mod grains;
 mod limits;
 mod masking;
 mod options;
 mod parallel;
+mod settings;
 mod shared_functions;
 pub mod side;

@@ -3,6 +3,7 @@
 //! questions with our engine, in the same format.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use saltern_minion::grains;
 use saltern_minion::modules::{Context, Invocation};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::compile::High;
@@ -93,20 +94,25 @@ struct ComparisonCase {
 
 impl ComparisonCase {
     /// Writes the state files and pillar files of the JSON request `question` into `dir`, and
-    /// prepares a minion with the grains from `jepsen/salt/grains.json`.
+    /// prepares a minion with the grains from `jepsen/salt/grains.json`, or with those of this host if the request asks for them.
     fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] =
                 json!({"top.sls": "base: {'*': [data]}", "data.sls": pillar.to_string()});
         }
 
-        let grains =
-            serde_json::from_slice(&fs::read(salt_reference_path("grains.json")).expect("grains"))
-                .expect("JSON");
+        let id = MinionId::new("web1.example.org").expect("an id");
+        let grains = if question["grains"] == "host" {
+            let none = Map::new();
+            grains::merge_layers(&id, &grains::host_facts(), &none, &none)
+        } else {
+            let fixed = fs::read(salt_reference_path("grains.json")).expect("grains");
+            merge_objects(&[&serde_json::from_slice(&fixed).expect("JSON"), &question["grains"]])
+        };
         let context = Context {
-            id: MinionId::new("web1.example.org").expect("an id"),
+            id,
             job: None,
-            grains: Arc::new(merge_objects(&[&grains, &question["grains"]])),
+            grains: Arc::new(grains),
             clock: Arc::new(SystemClock::new()),
             output_bytes_max: 1 << 20,
         };

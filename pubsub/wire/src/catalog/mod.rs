@@ -7,8 +7,8 @@
 //!
 //! A job may also name a function that has no row: one from the tree's own Python modules, or one
 //! that only stock Salt has. Such a function has no flags, so it never counts as harmless. For some
-//! properties it is safer to assume that the function has them. Use [`needs_revisions`],
-//! [`sets_grain`] and [`syncs_grains`] to test for those.
+//! properties it is safer to assume that the function has them. Use [`needs_revisions`] and
+//! [`syncs_grains`] to test for those.
 //!
 //! The catalog must be constant. The state machine uses the parameters to check a token's argument
 //! patterns, so every replica must find the same ones.
@@ -24,10 +24,6 @@ pub use flag::Flag;
 pub use parameter::{
     ANY_TEXT, ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value,
 };
-
-/// The functions of stock Salt that set a grain but are not in the catalog of built-in functions. A
-/// minion can only run them by calling stock Salt in Python.
-const BRIDGED_GRAIN_SETTERS: [&str; 3] = ["grains.append", "grains.set", "grains.setvals"];
 
 /// The modules in which Salt has further functions that can run any function, or reveal the configuration or the pillar. A permission such as `test.*` is not meant to allow that.
 const SENSITIVE_MODULES: [&str; 4] = ["config", "cp", "pillar", "test"];
@@ -118,12 +114,6 @@ pub fn is_in_sensitive_module(function: &str) -> bool {
 /// itself.
 pub fn needs_revisions(function: &str) -> bool {
     find(function).is_none_or(|entry| entry.has(Flag::NeedsRevisions))
-}
-
-/// Returns whether `function` sets a grain. This includes functions that are not built in, which a
-/// minion runs by calling stock Salt in Python.
-pub fn sets_grain(function: &str) -> bool {
-    has(function, Flag::SetsGrain) || BRIDGED_GRAIN_SETTERS.contains(&function)
 }
 
 /// Returns whether the minion evaluates the state tree's `_grains` before it runs `function`.

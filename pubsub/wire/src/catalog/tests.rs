@@ -52,11 +52,14 @@ fn a_function_outside_the_catalog_gets_the_safe_defaults() {
 #[test]
 fn only_these_functions_run_without_a_journal_entry() {
     let expected = "
-        grains.get grains.item grains.items mine.get mine.valid network.interfaces network.ip_addrs
-        saltutil.find_job saltutil.is_running saltutil.running status.diskusage status.loadavg status.meminfo
-        status.procs status.refusals status.uptime sys.reload_modules test.arg test.arg_clean
-        test.collatz test.deprecation_warning test.echo test.exception test.fail test.false test.fib
-        test.kwarg test.outputter test.ping test.raise_exception test.retcode test.true test.version
+        grains.get grains.item grains.items mine.get mine.valid network.default_route
+        network.get_hostname network.hw_addr network.hwaddr network.in_subnet network.interface
+        network.interface_ip network.interfaces network.ip_addrs network.ip_addrs6 network.ipaddrs
+        network.ipaddrs6 network.subnets network.subnets6 saltutil.find_job saltutil.is_running
+        saltutil.running status.diskusage status.loadavg status.meminfo status.procs status.refusals
+        status.uptime sys.reload_modules test.arg test.arg_clean test.collatz
+        test.deprecation_warning test.echo test.exception test.fail test.false test.fib test.kwarg
+        test.outputter test.ping test.raise_exception test.retcode test.true test.version
         test.versions_report
     ";
     assert_eq!(with_flag(Flag::Pure), names(expected));
@@ -88,9 +91,9 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
         service.get_running service.masked service.missing service.show service.status
         shadow.default_hash shadow.gen_password shadow.info shadow.list_users ssh.auth_keys
         ssh.check_key ssh.check_known_host ssh.get_known_host_entries ssh.host_keys ssh.user_keys
-        status.time sys.argspec sys.doc sys.list_functions sys.list_modules sys.list_state_functions
-        sys.list_state_modules sys.state_argspec sys.state_doc sysctl.get sysctl.show
-        system.get_computer_desc system.get_computer_name system.get_system_date
+        status.pid status.time sys.argspec sys.doc sys.list_functions sys.list_modules
+        sys.list_state_functions sys.list_state_modules sys.state_argspec sys.state_doc sysctl.get
+        sysctl.show system.get_computer_desc system.get_computer_name system.get_system_date
         system.get_system_date_time system.get_system_time test.conf_test test.provider
         test.rand_str test.random_hash timezone.get_hwclock timezone.get_offset timezone.get_zone
         timezone.get_zonecode timezone.zone_compare user.getent user.info user.list_groups
@@ -102,13 +105,13 @@ fn only_these_functions_are_strictly_read_only_without_being_pure() {
 #[test]
 fn only_these_functions_are_read_only_but_not_strictly() {
     let expected = "
-        archive.list file.check_file_meta file.get_source_sum file.source_list git.config_get
-        git.config_get_regexp git.current_branch git.describe git.diff git.is_worktree
-        git.list_branches git.list_tags git.ls_remote git.merge_base git.merge_tree git.remote_get
-        git.remotes git.rev_parse git.revision git.status git.version pip.freeze pip.is_installed
-        pip.list pip.list_upgrades pip.version pkg.available_version pkg.latest_version
-        pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available ssh.check_key_file
-        ssh.recv_known_host_entries
+        archive.list dnsutil.A dnsutil.AAAA file.check_file_meta file.get_source_sum
+        file.source_list git.config_get git.config_get_regexp git.current_branch git.describe
+        git.diff git.is_worktree git.list_branches git.list_tags git.ls_remote git.merge_base
+        git.merge_tree git.remote_get git.remotes git.rev_parse git.revision git.status git.version
+        pip.freeze pip.is_installed pip.list pip.list_upgrades pip.version pkg.available_version
+        pkg.latest_version pkg.list_repo_pkgs pkg.list_upgrades pkg.upgrade_available
+        ssh.check_key_file ssh.recv_known_host_entries
     ";
     assert_eq!(added_by(Flag::ReadOnly, Flag::StrictlyReadOnly), names(expected));
 }
@@ -116,7 +119,8 @@ fn only_these_functions_are_read_only_but_not_strictly() {
 #[test]
 fn only_these_functions_change_something_and_may_be_repeated() {
     let expected = "
-        grains.delval grains.setval mine.delete mine.flush saltutil.refresh_grains
+        grains.delkey grains.delval grains.set grains.setval grains.setvals mine.delete mine.flush
+        saltutil.refresh_grains
     ";
     assert_eq!(added_by(Flag::Idempotent, Flag::ReadOnly), names(expected));
 }
@@ -124,20 +128,24 @@ fn only_these_functions_change_something_and_may_be_repeated() {
 #[test]
 fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones() {
     let expected = "
-        config.get config.option cp.envs cp.list_master cp.list_master_dirs cp.list_states
-        defaults.deepcopy defaults.merge defaults.update grains.equals grains.filter_by
-        grains.has_value grains.ls hashutil.digest hashutil.md5_digest hashutil.sha256_digest
-        hashutil.sha512_digest log.critical log.debug log.error log.exception log.info log.warning
-        match.glob match.grain match.grain_pcre match.ipcidr match.list match.pcre network.calc_net
-        network.ip_in_subnet pillar.data pillar.fetch pillar.get pillar.item pillar.items
-        pillar.keys pillar.ls pillar.obfuscate pillar.raw random.get_str saltutil.kill_job
-        saltutil.refresh_grains saltutil.refresh_pillar saltutil.sync_all saltutil.sync_grains
-        saltutil.sync_modules saltutil.sync_renderers saltutil.sync_sdb saltutil.sync_serializers
-        saltutil.sync_states saltutil.sync_utils slsutil.boolstr slsutil.deserialize
-        slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge slsutil.merge_all
-        slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled state.plan
-        state.running state.shadow state.show_highstate state.show_low_sls state.show_lowstate
-        state.show_sls state.show_states state.show_top state.test
+        config.backup_mode config.dot_vals config.get config.items config.manage_mode config.merge
+        config.option config.valid_fileproto cp.envs cp.list_master cp.list_master_dirs
+        cp.list_states defaults.deepcopy defaults.get defaults.merge defaults.update grains.equals
+        grains.fetch grains.filter_by grains.has_value grains.ls hashutil.base64_b64decode
+        hashutil.base64_b64encode hashutil.base64_decodestring hashutil.base64_encodestring
+        hashutil.digest hashutil.hmac_compute hashutil.hmac_signature hashutil.md5_digest
+        hashutil.sha256_digest hashutil.sha512_digest log.critical log.debug log.error log.exception
+        log.info log.warning match.glob match.grain match.grain_pcre match.ipcidr match.list
+        match.pcre network.calc_net network.convert_cidr network.ip_in_subnet network.is_loopback
+        network.is_private network.reverse_ip pillar.data pillar.fetch pillar.get pillar.item
+        pillar.items pillar.keys pillar.ls pillar.obfuscate pillar.raw random.get_str
+        saltutil.kill_job saltutil.refresh_grains saltutil.refresh_pillar saltutil.sync_all
+        saltutil.sync_grains saltutil.sync_modules saltutil.sync_renderers saltutil.sync_sdb
+        saltutil.sync_serializers saltutil.sync_states saltutil.sync_utils slsutil.boolstr
+        slsutil.deserialize slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge
+        slsutil.merge_all slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled
+        state.plan state.running state.shadow state.show_highstate state.show_low_sls
+        state.show_lowstate state.show_sls state.show_states state.show_top state.test
     ";
     assert_eq!(added_by(Flag::AllowedInShadow, Flag::StrictlyReadOnly), names(expected));
 }
@@ -209,13 +217,14 @@ fn these_parameters_need_the_grant_for_any_command() {
         git.merge_base:git_opts git.pull:git_opts git.push:git_opts git.rebase:git_opts
         git.reset:git_opts git.rev_parse:git_opts git.rm:git_opts git.stash:git_opts
         git.submodule:git_opts git.symbolic_ref:git_opts git.tag:git_opts git.worktree_add:git_opts
-        git.worktree_prune:git_opts pillar.data:pillar pillar.items:pillar pkg.install:sources
-        state.apply:pillar state.apply_plan:pillar state.deploy:pillar state.high:pillar
-        state.highstate:pillar state.plan:pillar state.request:pillar state.run_request:pillar
-        state.show_highstate:pillar state.show_low_sls:pillar state.show_lowstate:pillar
-        state.show_sls:pillar state.show_states:pillar state.show_top:pillar state.single:pillar
-        state.sls:pillar state.sls_id:pillar state.template:pillar state.template_str:pillar
-        state.test:pillar state.top:pillar
+        git.worktree_prune:git_opts grains.append:delimiter grains.set:delimiter pillar.data:pillar
+        pillar.items:pillar pkg.install:sources state.apply:pillar state.apply_plan:pillar
+        state.deploy:pillar state.high:pillar state.highstate:pillar state.plan:pillar
+        state.request:pillar state.run_request:pillar state.show_highstate:pillar
+        state.show_low_sls:pillar state.show_lowstate:pillar state.show_sls:pillar
+        state.show_states:pillar state.show_top:pillar state.single:pillar state.sls:pillar
+        state.sls_id:pillar state.template:pillar state.template_str:pillar state.test:pillar
+        state.top:pillar
     ";
     let marked: BTreeSet<&str> = marked.iter().map(String::as_str).collect();
     assert_eq!(marked, names(expected));
@@ -243,12 +252,11 @@ fn a_flag_names_only_parameters_that_its_function_has() {
 }
 
 #[test]
-fn the_setters_of_grains_include_those_of_the_bridge() {
-    assert_eq!(with_flag(Flag::SetsGrain), names("grains.setval"));
-
-    for function in names("grains.append grains.set grains.setval grains.setvals") {
-        assert!(sets_grain(function), "{function}");
-    }
+fn these_functions_set_grains() {
+    let expected = "
+        grains.append grains.delkey grains.delval grains.set grains.setval grains.setvals
+    ";
+    assert_eq!(with_flag(Flag::SetsGrain), names(expected));
 }
 
 #[test]

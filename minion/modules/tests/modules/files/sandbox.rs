@@ -2,11 +2,14 @@
 //! have.
 
 use crate::common::context;
+use saltern_modules::dir::{DataDirError, MinionDataDir};
+use saltern_modules::grains::Edit;
 use saltern_modules::limit::Layer;
 use saltern_modules::{
     FunctionError, FunctionResult, HostMut, Invocation, NoTree, StateResult, Template, Tree,
     TreeEntry, find_state,
 };
+use saltern_pubsub::disk::SystemDisk;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
@@ -30,6 +33,25 @@ pub struct Sandbox {
 /// "template" is a list of variable names, and rendering it gives their values as a JSON array. A
 /// setting of `config.option` is a file in the subdirectory `options`.
 pub struct DirectoryTree(pub PathBuf);
+
+impl DirectoryTree {
+    /// Runs `grains.items` or a function that sets grains. The grains are in the file `grains` of this directory, which is written as in a minion's data directory.
+    fn call_grains(&self, call: &Invocation) -> FunctionResult {
+        let failed = |error: DataDirError| FunctionError::Failed(error.to_string());
+        let dir = MinionDataDir::at(std::sync::Arc::new(SystemDisk), &self.0);
+        let mut grains = dir.grains().map_err(failed)?;
+        if call.function == "grains.items" {
+            return Ok(Value::Object(grains).into());
+        }
+
+        let parameters = saltern_wire::catalog::parameters_of(&call.function).expect("built in");
+        let args = saltern_modules::Args::bind(parameters, &call.arguments, &call.keywords)?;
+        let edit = Edit::decide(&call.function, &grains, &args)?;
+        edit.apply_to(&mut grains);
+        dir.store_grains(&grains).map_err(failed)?;
+        Ok(edit.returned.into())
+    }
+}
 
 impl Tree for DirectoryTree {
     fn file(&self, _: &str, path: &str) -> Result<Option<PathBuf>, FunctionError> {
@@ -69,6 +91,9 @@ impl Tree for DirectoryTree {
             "config.option" => {
                 let file = self.0.join("options").join(call.arguments[0].as_str()?);
                 std::fs::read_to_string(file).ok()?.trim().into()
+            }
+            name if name.starts_with("grains.") && self.0.join("grains").exists() => {
+                return Some(self.call_grains(call));
             }
             "slsutil.serialize" => call.arguments[1].to_string().into(),
             "slsutil.deserialize" => call.arguments[1].as_str()?.parse().ok()?,

@@ -8,6 +8,7 @@ use crate::data::{
 use crate::jinja::secrets::track_derived;
 use ipnet::IpNet;
 use minijinja::Environment;
+use saltern_wire::network::{self, networks};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
@@ -15,23 +16,6 @@ use std::sync::LazyLock;
 /// The maximum number of addresses in the networks that one call of `network_hosts` lists. It
 /// bounds the memory of the result.
 const HOSTS_MAX: u128 = 1 << 20;
-
-/// The networks that IANA's special-purpose registries list as not globally reachable.
-static PRIVATE: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
-    networks(
-        "0.0.0.0/8 10.0.0.0/8 127.0.0.0/8 169.254.0.0/16 172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 \
-         192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 240.0.0.0/4 ::/127 \
-         64:ff9b:1::/48 100::/64 2001::/23 2001:db8::/32 2002::/16 fc00::/7 fe80::/10",
-    )
-});
-
-/// The globally reachable networks within [`PRIVATE`].
-static PRIVATE_EXCEPTIONS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
-    networks(
-        "192.0.0.9/32 192.0.0.10/32 2001:1::1/128 2001:1::2/128 2001:3::/32 2001:4:112::/48 \
-         2001:20::/28 2001:30::/28",
-    )
-});
 
 /// The networks that the IETF has reserved.
 static RESERVED: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
@@ -114,7 +98,7 @@ impl Address {
         // An IPv4-mapped address has the properties of its IPv4 address.
         let address = self.net.addr().to_canonical();
         let is_in = |networks: &[IpNet]| networks.iter().any(|net| net.contains(&address));
-        let is_private = || is_in(&PRIVATE) && !is_in(&PRIVATE_EXCEPTIONS);
+        let is_private = || network::is_private(address);
 
         // An IPv6 address with a shorter prefix is neither the loopback nor the unspecified one.
         let is_exact = address.is_ipv4() || self.network_size() == 1;
@@ -263,11 +247,6 @@ pub(in crate::jinja) fn parse_subnet(text: &str) -> Result<IpNet> {
     Address::parse(text).map(|address| address.net).ok_or_else(|| {
         template_error(format!("invalid IP network '{text}'; use a form such as 10.0.0.0/24"))
     })
-}
-
-/// Parses a list of networks that are separated by spaces.
-fn networks(list: &str) -> Vec<IpNet> {
-    list.split(' ').filter_map(|net| net.parse().ok()).collect()
 }
 
 /// Parses what follows the `/` after `address`: a prefix length, or for IPv4 also a netmask or its

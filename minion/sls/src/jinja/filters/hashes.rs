@@ -43,22 +43,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         require_utf8(arguments)?;
         Ok(Value::from_bytes(bytes(&value)))
     });
-    add_filter(environment, &["base64_encode"], |value, _| {
-        Ok(BASE64_STANDARD.encode(bytes(&value)).into())
-    });
-
-    add_filter(environment, &["base64_decode"], |value, _| {
-        let decoded = crate::data::yaml::decode_base64(&python_str(&value)).ok_or_else(|| {
-            template_error(
-                "base64_decode: the input is not valid Base64; check the value that the template \
-                 passes to this filter",
-            )
-        })?;
-
-        // The result is a string if it is valid UTF-8, and bytes otherwise.
-        Ok(String::from_utf8(decoded)
-            .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
-    });
+    add_filter(environment, &["base64_encode"], |value, _| Ok(base64_encode(&value).into()));
+    add_filter(environment, &["base64_decode"], |value, _| base64_decode(&value));
 
     add_filter(environment, &["urlencode"], |value, _| {
         if value.as_object().is_none() {
@@ -123,13 +109,32 @@ pub(in crate::jinja) fn digest(algorithm: &str, bytes: &[u8]) -> Result {
     }))
 }
 
+/// Encodes a string or bytes in Base64.
+pub(in crate::jinja) fn base64_encode(value: &Value) -> String {
+    BASE64_STANDARD.encode(bytes(value))
+}
+
+/// Decodes Base64. Fails if `value` is not valid Base64.
+pub(in crate::jinja) fn base64_decode(value: &Value) -> Result {
+    let decoded = crate::data::yaml::decode_base64(&python_str(value)).ok_or_else(|| {
+        template_error(
+            "base64_decode: the input is not valid Base64; check the value that the template \
+                 passes to this filter",
+        )
+    })?;
+
+    // The result is a string if it is valid UTF-8, and bytes otherwise.
+    Ok(String::from_utf8(decoded)
+        .map_or_else(|binary| Value::from_bytes(binary.into_bytes()), Value::from))
+}
+
 /// Returns the bytes of a string or bytes value. Any other value is converted to a string first.
 fn bytes(value: &Value) -> Vec<u8> {
     value.as_bytes().map_or_else(|| python_str(value).into_bytes(), Vec::from)
 }
 
 /// Computes the HMAC-SHA256 of `value` with the key `secret`.
-fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
+pub(in crate::jinja) fn hmac(value: &Value, secret: &str) -> Result<Vec<u8>> {
     let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes())
         .map_err(|cause| template_error(cause.to_string()))?;
     Ok(mac.chain_update(bytes(value)).finalize().into_bytes().to_vec())

@@ -15,7 +15,7 @@ mod wordwrap;
 mod xml;
 
 pub(super) use addresses::parse_subnet;
-pub(super) use hashes::digest;
+pub(super) use hashes::{base64_decode, base64_encode, digest, hmac};
 pub(super) use host::{random_string, strftime};
 
 use super::arguments::{Arguments, KEYWORD_ONLY};

@@ -122,7 +122,7 @@ impl RunContext {
     ///
     /// Returns the minion's complete grains if the custom grains differ from the ones that this
     /// call started with. Returns `None` if nothing changed.
-    fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
+    pub(in crate::run) fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let context = &self.templates.context;
         let salt = &self.settings.salt;
         let stored = self.data_directory().load_map(grains::CUSTOM_GRAINS_FILE).unwrap_or_default();
@@ -195,7 +195,7 @@ impl RunContext {
         Ok(())
     }
 
-    fn data_directory(&self) -> MinionDataDir {
+    pub(in crate::run) fn data_directory(&self) -> MinionDataDir {
         MinionDataDir::at(Arc::new(SystemDisk), &self.bridged.data_dir)
     }
 

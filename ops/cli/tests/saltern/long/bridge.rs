@@ -376,7 +376,7 @@ async fn bridge_works_in_a_cluster_with_python_modules_from_the_master() -> anyh
     // The `cursed` grain makes the tree's external pillar fail until the grain is deleted.
     check("run grains.append cursed twice; saltern minion show minion-1 | grep twice", 0, &[]);
     check("run state.apply", 1, &["Pillar failed to render", "ext_pillar 1 (stock)"]);
-    check("run grains.delval cursed; run state.show_top", 0, &["extra"]);
+    check("run grains.delkey cursed force=True; run state.show_top", 0, &["extra"]);
 
     check_plan_with_bridged_states(&check);
 

@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "pillar.item",
         parameters: parameters!(
-            "*keys, default: any='', delimiter=':', pillarenv=None, unmask=False"
+            "*keys, default: any='', delimiter=':', pillarenv=None, saltenv=None, unmask=False"
         ),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
@@ -77,25 +77,25 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "pillar.keys",
-        parameters: parameters!("key, delimiter=':'"),
+        parameters: parameters!("key, delimiter=':', unmask=False"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.ls",
-        parameters: parameters!("pillarenv=None"),
+        parameters: parameters!("*keys, pillarenv=None, saltenv=None, unmask=False"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.obfuscate",
-        parameters: parameters!("pillarenv=None"),
+        parameters: parameters!("*keys, pillarenv=None, saltenv=None, unmask=False"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },
     Entry {
         name: "pillar.raw",
-        parameters: parameters!("key=None, unmask=False"),
+        parameters: parameters!("key=None, unmask=True"),
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
     },

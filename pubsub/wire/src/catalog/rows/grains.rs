@@ -1,35 +1,67 @@
-//! The rows of `grains.*`.
+//! The rows of `grains.*`. More are in `renderer.rs`.
 
-use crate::catalog::{Entry, Flag, Runner, text, value};
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
 
+// A `delimiter` counts as code, because it lets a plain word create a mapping.
 pub(super) const ROWS: &[Entry] = &[
     Entry {
-        name: "grains.delval",
-        parameters: &[text("key"), value("destructive").or("False")],
+        name: "grains.append",
+        parameters: parameters!("key, val: any, convert=False, delimiter=':'"),
         runner: Runner::Agent,
-        flags: &[Flag::Idempotent],
+        flags: &[Flag::SetsGrain, Flag::RunsCodeIn("delimiter")],
+    },
+    Entry {
+        name: "grains.delkey",
+        parameters: parameters!("key, force=False"),
+        runner: Runner::Agent,
+        flags: &[Flag::Idempotent, Flag::SetsGrain],
+    },
+    Entry {
+        name: "grains.delval",
+        parameters: parameters!("key, destructive=False, force=False"),
+        runner: Runner::Agent,
+        flags: &[Flag::Idempotent, Flag::SetsGrain],
     },
     Entry {
         name: "grains.get",
-        parameters: &[text("key"), value("default").or("''"), text("delimiter").or("':'")],
+        parameters: parameters!("key, default: any='', delimiter=':', ordered=True"),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
         name: "grains.item",
-        parameters: &[text("names").rest(), value("kwargs").keywords()],
+        parameters: parameters!("*names, default: any='', delimiter=':', sanitize=False"),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
         name: "grains.items",
-        parameters: &[],
+        parameters: parameters!("sanitize=False"),
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
     Entry {
+        name: "grains.remove",
+        parameters: parameters!("key, val: any, delimiter=':'"),
+        runner: Runner::Agent,
+        flags: &[],
+    },
+    Entry {
+        name: "grains.set",
+        parameters: parameters!("key, val: any='', force=False, destructive=False, delimiter=':'"),
+        runner: Runner::Agent,
+        flags: &[Flag::Idempotent, Flag::SetsGrain, Flag::RunsCodeIn("delimiter")],
+    },
+    Entry {
         name: "grains.setval",
-        parameters: &[text("key"), value("val")],
+        parameters: parameters!("key, val: any, destructive=False, refresh_pillar=True"),
+        runner: Runner::Agent,
+        flags: &[Flag::Idempotent, Flag::SetsGrain],
+    },
+    Entry {
+        name: "grains.setvals",
+        parameters: parameters!("grains: any, destructive=False, refresh_pillar=True"),
         runner: Runner::Agent,
         flags: &[Flag::Idempotent, Flag::SetsGrain],
     },

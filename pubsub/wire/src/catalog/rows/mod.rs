@@ -13,6 +13,7 @@ mod cp;
 mod cron;
 mod data;
 mod disk;
+mod dnsutil;
 mod engine;
 mod environ;
 mod file;
@@ -52,6 +53,7 @@ pub(super) const BY_MODULE: &[&[Entry]] = &[
     cron::ROWS,
     data::ROWS,
     disk::ROWS,
+    dnsutil::ROWS,
     engine::ROWS,
     environ::ROWS,
     file::ROWS,

@@ -1,8 +1,51 @@
-//! The rows of `network.*`.
+//! The rows of `network.*`. More are in `renderer.rs`.
 
-use crate::catalog::{Entry, Flag, Runner, text, value};
+use crate::catalog::{Entry, Flag, Runner};
+use crate::parameters;
 
 pub(super) const ROWS: &[Entry] = &[
+    Entry {
+        name: "network.default_route",
+        parameters: parameters!("family=None"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.get_hostname",
+        parameters: &[],
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.hw_addr",
+        parameters: parameters!("iface"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.hwaddr",
+        parameters: parameters!("iface"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.in_subnet",
+        parameters: parameters!("cidr"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.interface",
+        parameters: parameters!("iface"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.interface_ip",
+        parameters: parameters!("iface"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
     Entry {
         name: "network.interfaces",
         parameters: &[],
@@ -11,11 +54,41 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "network.ip_addrs",
-        parameters: &[
-            text("interface").or("None"),
-            value("include_loopback").or("False"),
-            text("cidr").or("None"),
-        ],
+        parameters: parameters!(
+            "interface: any=None, include_loopback=False, cidr=None, type=None"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.ip_addrs6",
+        parameters: parameters!("interface: any=None, include_loopback=False, cidr=None"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.ipaddrs",
+        parameters: parameters!(
+            "interface: any=None, include_loopback=False, cidr=None, type=None"
+        ),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.ipaddrs6",
+        parameters: parameters!("interface: any=None, include_loopback=False, cidr=None"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.subnets",
+        parameters: parameters!("interfaces: any=None"),
+        runner: Runner::Module,
+        flags: &[Flag::Pure],
+    },
+    Entry {
+        name: "network.subnets6",
+        parameters: &[],
         runner: Runner::Module,
         flags: &[Flag::Pure],
     },

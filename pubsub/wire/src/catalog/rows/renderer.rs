@@ -11,10 +11,43 @@ const READS_SECRETS: &[Flag] = &[Flag::RevealsSecrets, Flag::NeedsRevisions];
 
 pub(super) const ROWS: &[Entry] = &[
     Entry {
+        name: "config.backup_mode",
+        parameters: parameters!("backup=''"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "config.dot_vals",
+        parameters: parameters!("value"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry { name: "config.items", parameters: &[], runner: Runner::Engine, flags: READS },
+    Entry {
+        name: "config.manage_mode",
+        parameters: parameters!("mode: any"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "config.merge",
+        parameters: parameters!(
+            "value, default: any='', omit_opts=False, omit_master=False, omit_pillar=False"
+        ),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
         name: "config.option",
         parameters: parameters!(
-            "value, default: any='', omit_opts=False, omit_grains=False, omit_pillar=False"
+            "value, default: any=None, omit_opts=False, omit_grains=False, omit_pillar=False, omit_master=False, omit_all=False, wildcard=False"
         ),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "config.valid_fileproto",
+        parameters: parameters!("uri"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -25,20 +58,36 @@ pub(super) const ROWS: &[Entry] = &[
         flags: READS,
     },
     Entry {
+        name: "defaults.get",
+        parameters: parameters!("key, default: any=''"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
         name: "defaults.merge",
-        parameters: parameters!("dest: any, src: any, merge_lists=False, in_place=True"),
+        parameters: parameters!(
+            "dest: any, src: any, merge_lists=False, in_place=True, convert_none=True"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "defaults.update",
-        parameters: parameters!("dest: any, defaults: any, merge_lists=True, in_place=True"),
+        parameters: parameters!(
+            "dest: any, defaults: any, merge_lists=True, in_place=True, convert_none=True"
+        ),
         runner: Runner::Engine,
         flags: READS,
     },
     Entry {
         name: "grains.equals",
         parameters: parameters!("key, value: any"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "grains.fetch",
+        parameters: parameters!("key, default: any='', delimiter=':', ordered=True"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -58,8 +107,44 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry { name: "grains.ls", parameters: &[], runner: Runner::Engine, flags: READS },
     Entry {
+        name: "hashutil.base64_b64decode",
+        parameters: parameters!("instr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "hashutil.base64_b64encode",
+        parameters: parameters!("instr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "hashutil.base64_decodestring",
+        parameters: parameters!("instr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "hashutil.base64_encodestring",
+        parameters: parameters!("instr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
         name: "hashutil.digest",
         parameters: parameters!("instr, checksum='md5'"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "hashutil.hmac_compute",
+        parameters: parameters!("string, shared_secret"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "hashutil.hmac_signature",
+        parameters: parameters!("string, shared_secret, challenge_hmac"),
         runner: Runner::Engine,
         flags: READS,
     },
@@ -202,8 +287,32 @@ pub(super) const ROWS: &[Entry] = &[
         flags: READS,
     },
     Entry {
+        name: "network.convert_cidr",
+        parameters: parameters!("cidr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
         name: "network.ip_in_subnet",
         parameters: parameters!("ip_addr, cidr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "network.is_loopback",
+        parameters: parameters!("ip_addr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "network.is_private",
+        parameters: parameters!("ip_addr"),
+        runner: Runner::Engine,
+        flags: READS,
+    },
+    Entry {
+        name: "network.reverse_ip",
+        parameters: parameters!("ip_addr"),
         runner: Runner::Engine,
         flags: READS,
     },

@@ -12,6 +12,12 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry { name: "status.loadavg", parameters: &[], runner: Runner::Module, flags: &[Flag::Pure] },
     Entry { name: "status.meminfo", parameters: &[], runner: Runner::Module, flags: &[Flag::Pure] },
+    Entry {
+        name: "status.pid",
+        parameters: parameters!("sig"),
+        runner: Runner::Module,
+        flags: &[Flag::StrictlyReadOnly],
+    },
     Entry { name: "status.procs", parameters: &[], runner: Runner::Module, flags: &[Flag::Pure] },
     Entry { name: "status.refusals", parameters: &[], runner: Runner::Agent, flags: &[Flag::Pure] },
     Entry {

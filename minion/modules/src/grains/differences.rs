@@ -1,0 +1,48 @@
+//! The grains of stock Salt that this minion lacks or computes differently. Every other grain has
+//! the same value as in Salt.
+
+/// One of Salt's grains that this minion does not reproduce.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DifferingGrain {
+    /// The grain's name.
+    pub name: &'static str,
+    /// Whether the minion lacks the grain. Otherwise it may have another value than in Salt.
+    pub is_absent: bool,
+    /// The reason for the difference, as a clause in lower case.
+    pub reason: &'static str,
+}
+
+/// The grains that differ from Salt's on the same host. `ops/docs/reference/functions/grains.md`
+/// lists them too.
+pub const DIFFERING_GRAINS: &[DifferingGrain] = &[
+    absent("ca_truststore"),
+    differing("fqdn_ip6", "DNS is not queried for a host that is listed in /etc/hosts"),
+    differing("package", "it is always None, because no Salt package is installed"),
+    differing("pid", "it is not reported to the masters, so targets and pillar cannot use it"),
+    absent("pythonexecutable"),
+    absent("pythonpath"),
+    differing("pythonversion", "it has only the major and minor version of /usr/bin/python3"),
+    absent("saltpath"),
+    absent("zmqversion"),
+];
+
+const fn absent(name: &'static str) -> DifferingGrain {
+    DifferingGrain { name, is_absent: true, reason: "it describes Salt's own Python installation" }
+}
+
+const fn differing(name: &'static str, reason: &'static str) -> DifferingGrain {
+    DifferingGrain { name, is_absent: false, reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documentation_lists_every_differing_grain() {
+        let page = include_str!("../../../../ops/docs/reference/functions/grains.md");
+        for grain in DIFFERING_GRAINS {
+            assert!(page.contains(&format!("\n| `{}` |", grain.name)), "{}", grain.name);
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The `config.*` functions, which look up a setting in the minion's options, its grains and its pillar.
+
+use super::Minion;
+use super::arguments::Arguments;
+use crate::data::{
+    Value, ValueKind, fnmatch, from_json, get, items, list_of, lookup_path, map_of, merge_in_place,
+    pairs, python_str, template_error, to_mutable,
+};
+use crate::options;
+use saltern_wire::Value as Json;
+use std::sync::LazyLock;
+
+type Result<T = Value> = std::result::Result<T, minijinja::Error>;
+
+/// The URL schemes that Salt accepts as the source of a file.
+const FILE_SCHEMES: [&str; 7] = ["salt", "file", "http", "https", "ftp", "s3", "swift"];
+
+/// The defaults of the settings of Salt's modules, which apply if no other source has the key.
+static MODULE_DEFAULTS: LazyLock<Json> = LazyLock::new(|| {
+    let text = r#"{
+        "aliases.file": "/etc/aliases", "ca.cert_base_path": "/etc/pki",
+        "docker.exec_driver": "docker-exec", "hosts.file": "/etc/hosts", "ldap.anonymous": true,
+        "ldap.attrs": null, "ldap.binddn": "", "ldap.bindpw": "", "ldap.no_verify": false,
+        "ldap.port": "389", "ldap.scope": 2, "ldap.server": "localhost", "ldap.tls": false,
+        "ldap.uri": "", "mongo.db": "salt", "mongo.password": "", "mongo.port": 27017,
+        "mongo.user": "", "redis.db": "0", "redis.host": "salt", "redis.port": 6379,
+        "test.foo": "unconfigured", "virt": {"tunnel": false, "images": "/srv/salt-images"}
+    }"#;
+    text.parse().unwrap_or_default()
+});
+
+/// Implements `config.get`, which looks up a nested key. Returns the first value found, or merges all values if `merge` asks for that.
+pub(super) fn get_setting(minion: &Minion, arguments: &Arguments) -> Result {
+    let key = arguments.required(0, "key")?;
+    let delimiter = arguments.delimiter(2);
+    let strategy = arguments.truthy(3, "merge").map(|strategy| python_str(&strategy));
+    let path = python_str(&key);
+    let top = path.split(&delimiter).next().unwrap_or_default();
+
+    // As in Salt, a merge includes every source.
+    let omitted = [(4, "omit_opts"), (7, "omit_grains"), (5, "omit_pillar"), (6, "omit_master")]
+        .map(|(position, name)| strategy.is_none() && arguments.flag(position, name, false));
+    let mut sources = sources(minion, omitted, top)?;
+    if strategy.as_deref() == Some("overwrite") {
+        sources.retain(|source| get(source, top).is_some());
+        sources.truncate(1);
+    }
+
+    let found: Vec<Value> =
+        sources.iter().filter_map(|source| lookup_path(source, &key, &delimiter)).collect();
+    let Some(first) = found.first() else {
+        return Ok(arguments.get(1, "default").as_ref().map_or_else(|| "".into(), to_mutable));
+    };
+    if strategy.is_some_and(|name| name != "overwrite") && first.kind() == ValueKind::Map {
+        // Merge into a new plain map, so that the `yaml` filter sorts the result.
+        let maps: Vec<&Value> =
+            found.iter().take_while(|one| one.kind() == ValueKind::Map).collect();
+        let merged = map_of::<&str>([]);
+        return Ok(maps
+            .iter()
+            .rev()
+            .fold(merged, |weak, strong| merge_in_place(&weak, strong, false)));
+    }
+
+    reject_database_reference(minion, first)?;
+    Ok(first.clone())
+}
+
+/// Implements `config.option`, which returns the first value of a top-level key, or a map of all keys that match a glob.
+pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
+    let key = arguments.text(0, "value")?;
+    let omits_all = arguments.flag(6, "omit_all", false);
+    let omitted = [(2, "omit_opts"), (3, "omit_grains"), (4, "omit_pillar"), (5, "omit_master")]
+        .map(|(position, name)| omits_all || arguments.flag(position, name, false));
+    let default = arguments.get(1, "default").filter(|value| !value.is_none());
+    let default = default.as_ref().map(to_mutable);
+    let mut sources = sources(minion, omitted, &key)?;
+
+    if !arguments.flag(7, "wildcard", false) {
+        let found = sources.iter().find_map(|source| get(source, key.as_str()));
+        return Ok(found.or(default).unwrap_or_else(|| "".into()));
+    }
+
+    if !omitted[0] {
+        sources[0] = all_options(minion);
+    }
+    let entries = sources.iter().rev().flat_map(pairs);
+    let found = map_of(entries.filter(|(name, _)| fnmatch(&key, &python_str(name))));
+    Ok(default.filter(|_| !found.is_true()).unwrap_or(found))
+}
+
+/// Implements `config.merge`, which joins the lists or the maps that a top-level key has in the options and the pillar.
+pub(super) fn merge(minion: &Minion, arguments: &Arguments) -> Result {
+    let key = arguments.text(0, "value")?;
+    let omits_options = arguments.flag(2, "omit_opts", false);
+    let sources = [
+        (!omits_options).then(|| options_with(minion, &key)).transpose()?,
+        get(&minion.pillar, "master").filter(|_| !arguments.flag(3, "omit_master", false)),
+        Some(minion.pillar.clone()).filter(|_| !arguments.flag(4, "omit_pillar", false)),
+    ];
+    let found = sources.iter().flatten().filter_map(|source| get(source, key.as_str()));
+    let merged = found.filter(|value| !value.is_none()).reduce(|strong, weak| {
+        match (strong.kind(), weak.kind()) {
+            (ValueKind::Map, ValueKind::Map) => {
+                map_of([&weak, &strong].into_iter().flat_map(pairs))
+            }
+            (ValueKind::Seq, ValueKind::Seq) => {
+                list_of([&strong, &weak].into_iter().flat_map(items))
+            }
+            _ => strong,
+        }
+    });
+
+    let module_default = || MODULE_DEFAULTS.get(&key).map(|value| from_json(value, false));
+    let default = || arguments.get(1, "default").as_ref().map(to_mutable);
+    Ok(merged.or_else(module_default).or_else(default).unwrap_or_else(|| "".into()))
+}
+
+/// Implements `config.items`.
+pub(super) fn all_options(minion: &Minion) -> Value {
+    map_of([&options::fixed(), &minion.options].into_iter().flat_map(pairs))
+}
+
+/// Implements `config.dot_vals`, which returns the options whose names begin with a prefix and a dot.
+pub(super) fn with_prefix(minion: &Minion, arguments: &Arguments) -> Result {
+    let prefix = format!("{}.", arguments.text(0, "value")?);
+    let master = get(&minion.pillar, "master").filter(|value| value.kind() == ValueKind::Map);
+    let entries = master.iter().chain([&minion.options]).flat_map(pairs);
+    Ok(map_of(entries.filter(|(name, _)| python_str(name).starts_with(&prefix))))
+}
+
+/// Implements `config.backup_mode`.
+pub(super) fn backup_mode(minion: &Minion, arguments: &Arguments) -> Result {
+    let configured = || get(&minion.options, "backup_mode");
+    Ok(arguments.truthy(0, "backup").or_else(configured).unwrap_or_else(|| "".into()))
+}
+
+/// Implements `config.manage_mode`, which writes a file mode with four digits.
+pub(super) fn normalize_mode(arguments: &Arguments) -> Result {
+    let mode = arguments.required(0, "mode")?;
+    if mode.is_none() {
+        return Ok(mode);
+    }
+
+    let text = python_str(&mode).replace("0o", "0");
+    Ok(format!("{:0>4}", text.trim_matches(['"', '\'']).trim_start_matches('0')).into())
+}
+
+/// Implements `config.valid_fileproto`.
+pub(super) fn is_file_url(arguments: &Arguments) -> Result {
+    let url = arguments.text(0, "uri")?.to_lowercase();
+    Ok(url.split_once(':').is_some_and(|(scheme, _)| FILE_SCHEMES.contains(&scheme)).into())
+}
+
+/// Returns the maps in which to look for the top-level `key`, with the highest precedence first.
+///
+/// These are the options, the grains, the pillar and the pillar's key `master`, unless `omitted` is true at that position. The default of a module's setting follows them. Fails if `key` is an unsupported option.
+fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>> {
+    let options = if omitted[0] { Value::UNDEFINED } else { options_with(minion, key)? };
+    let master = get(&minion.pillar, "master").filter(|value| value.kind() == ValueKind::Map);
+    let own = [options, minion.grains.clone(), minion.pillar.clone()];
+    let kept = own.into_iter().chain(master).zip(omitted).filter(|(_, is_omitted)| !is_omitted);
+
+    // Only the defaults that can match are converted, because formulas make hundreds of lookups.
+    let defaults = MODULE_DEFAULTS.as_object().into_iter().flatten();
+    let is_glob = crate::data::is_glob(key);
+    let defaults = defaults.filter(|(name, _)| is_glob || *name == key);
+    let defaults = map_of(defaults.map(|(name, value)| (name.as_str(), from_json(value, false))));
+    Ok(kept.map(|(source, _)| source).chain([defaults]).collect())
+}
+
+/// Returns a map in which to look for the option `key`: the minion's options, or else Salt's default. Fails if the option is unsupported.
+fn options_with(minion: &Minion, key: &str) -> Result {
+    if get(&minion.options, key).is_some() {
+        return Ok(minion.options.clone());
+    }
+    Ok(map_of(options::default_of(key).transpose()?.map(|value| (key, value))))
+}
+
+/// Fails if `value` is an `sdb://` URL that Salt would replace by a value from a database.
+fn reject_database_reference(minion: &Minion, value: &Value) -> Result<()> {
+    let reference = value.as_str().and_then(|url| url.strip_prefix("sdb://")?.split_once('/'));
+    let Some((profile, _)) = reference else { return Ok(()) };
+
+    let has_driver = |source: &Value| get(source, profile).and_then(|one| get(&one, "driver"));
+    if has_driver(&minion.options).or_else(|| has_driver(&minion.pillar)).is_none() {
+        return Ok(());
+    }
+    Err(template_error(
+        "config.get found an sdb:// value, which it cannot resolve; pass the result of config.option to sdb.get, which needs `salt_bridge: true`",
+    ))
+}
