@@ -27,7 +27,6 @@ if not STOCK_SALT:
     from . import cluster, functional
 
     functional.install()
-    cluster.use_lower_case_ids()
     pytest_plugins.append("adapter.units")
 
 

@@ -242,19 +242,6 @@ def replace_daemons():
     SaltDaemon.start = lambda *_, **__: pytest.skip("Saltern has no such daemon")
 
 
-def use_lower_case_ids():
-    """Keeps capital letters out of the ids of minions, which Saltern refuses."""
-    import saltfactories.utils
-
-    mixed_case = saltfactories.utils.random_string
-
-    def random_string(prefix, *args, **kwargs):
-        text = mixed_case(prefix, *args, **kwargs)
-        return text.lower() if re.search("minion|master", prefix) else text
-
-    saltfactories.utils.random_string = random_string
-
-
 # --- Command lines ---
 
 
@@ -274,13 +261,11 @@ def replace_command_lines():
             pytest.skip(f"Saltern has no {program}")
         self.environ.update(prepare_command(self.config))
 
-        added = ("--config-dir=", "--timeout=") if program == "salt-call" else ("--config-dir=",)
         command = [f"{programs.DIRECTORY}/{program}"]
         for word in words[words.index(script) + 1 :]:
-            if word.startswith(added) and word not in args:
+            if word.startswith("--config-dir=") and word not in args:
                 continue
-            # Some tests write a flag and its value as one word, which a shell would split.
-            command += word.split(" ", 1) if re.match(r"-\w ", word) else [word]
+            command.append(word)
         return command
 
     def run(self, *args, **kwargs):

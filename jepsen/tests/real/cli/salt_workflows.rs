@@ -356,11 +356,11 @@ async fn scripts_get_one_json_document_correct_exit_codes_and_job_filters() -> a
     .await?;
     let shell = Shell::of(&test_cluster)?;
 
-    // With `--out=json`, the output is one JSON document, whatever other flags are given.
+    // With `--out=json`, the output is one JSON document. As in Salt, a batch needs `--static`.
     let run_json = |line: &str| {
         anyhow::Ok(serde_json::from_str::<Value>(&shell.run(line)?).context(line.to_owned())?)
     };
-    for flags in ["", "--static --show-jid", "-v --summary", "-b 1"] {
+    for flags in ["", "--static --show-jid", "-v --summary", "-b 1 --static"] {
         assert_eq!(
             run_json(&format!("salt --out=json {flags} '*' test.ping"))?,
             json!({"minion-1": true, "minion-2": true})

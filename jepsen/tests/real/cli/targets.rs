@@ -84,6 +84,8 @@ async fn salts_options_for_batches_and_documentation_work() -> anyhow::Result<()
 
     shell.check_output("salt -d '*' test.ping", 0, &["test.ping:\n"])?;
     shell.check_output("salt-call -d test.pi", 0, &["test.ping:\n"])?;
+    shell.check_output("salt-call test", 1, &["'test' is not available.", "test.echo:"])?;
+    shell.check_output("salt -b 2 '*' test.ping", 0, &["run on ['minion-1', 'minion-2']"])?;
     shell.check_output("salt-call -t 5 -g", 0, &["kernel:"])?;
     shell.check_output(
         "saltern run '*' test.ping --state-output=terse -o json",

@@ -219,8 +219,9 @@ impl Arguments {
 ///
 /// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    // JSON output must be a single document, so it implies `--static`.
-    arguments.at_end |= arguments.common.is_json();
+    // JSON output must be a single document, so it implies `--static`. A batch can take hours, so it
+    // reports its progress as in Salt.
+    arguments.at_end |= arguments.common.is_json() && arguments.batch.is_none();
 
     if arguments.doc {
         arguments.expand_doc()?;
@@ -279,9 +280,16 @@ async fn wait_and_report(
         arguments.common.print_message(&format!("jid: {jid}"), session)?;
     }
 
+    let everyone = submitted.targeted.clone();
     let mut tally = Tally::new(arguments.function().to_owned(), submitted);
-    let followed =
-        follow_job(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
+    let followed = follow_job(
+        arguments,
+        Duration::from_secs(arguments.timeout),
+        everyone,
+        &mut tally,
+        session,
+    )
+    .await;
 
     // `followed` is `Ok(None)` if the wait ended normally, and `Ok(Some(exit code))` after a
     // signal.
@@ -311,12 +319,13 @@ async fn wait_and_report(
 
 /// Follows the job, records its returns in `tally` and prints them. Stops when the job is done, or
 /// when `timeout` passes without an event and none of the minions that have yet to return is
-/// running the job.
+/// running the job. `everyone` lists the minions that the job was opened for.
 ///
 /// Returns the exit code if a signal interrupted the wait, and otherwise `None`.
 async fn follow_job(
     arguments: &Arguments,
     timeout: Duration,
+    mut everyone: Vec<MinionId>,
     tally: &mut Tally,
     session: &mut Session,
 ) -> Result<Option<u8>, CliError> {
@@ -325,6 +334,15 @@ async fn follow_job(
 
     // Like Salt, announce each minion of a batch once, before its return.
     let mut announced = BTreeSet::new();
+
+    // If all minions start together, some may return before the master can be asked who started.
+    everyone.sort();
+    let count = everyone.len() as u64;
+    if !arguments.at_end && arguments.batch.is_some_and(|size| size.slot_count(count) >= count) {
+        session.screen.write_data(&renderer.format_batch_start(&everyone))?;
+        announced.extend(everyone);
+    }
+
     loop {
         match follow.next(tally, session).await? {
             FollowEvent::Step(TallyUpdate::Returned(minion)) => {

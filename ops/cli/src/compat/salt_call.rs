@@ -84,11 +84,19 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// Returns the name that was given if it lacks a function, as in `salt-call test`. Salt then
+    /// lists the functions that begin with it.
+    fn missing_function(&self) -> Option<&str> {
+        self.function.as_deref().filter(|name| !self.doc && !name.contains('.'))
+    }
+
     /// Returns the function to run and its arguments. Fails if `--doc` has more than one name.
     fn call(&self) -> Result<(String, Vec<String>), CliError> {
         let function = self.function.clone().unwrap_or_default();
         if self.grains {
             Ok(("grains.items".into(), Vec::new()))
+        } else if self.missing_function().is_some() {
+            Ok(("sys.doc".into(), vec![format!("{function}*")]))
         } else if !self.doc {
             Ok((function, self.arguments.clone()))
         } else if self.arguments.is_empty() {
@@ -147,6 +155,14 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
         .code()
         .and_then(|code| u8::try_from(code).ok())
         .unwrap_or(crate::cli::EXIT_INTERNAL);
+
+    if let Some(name) = arguments.missing_function() {
+        let printed = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default();
+        let mut texts = printed["local"].as_object().cloned().unwrap_or_default();
+        texts.insert(name.into(), format!("'{name}' is not available.").into());
+        screen.write_data(&arguments.common.form().entry("local", &texts.into(), true))?;
+        return Ok(1);
+    }
 
     // Print the return value under the name `local`, as Salt does. A non-zero exit code marks it as
     // failed.
