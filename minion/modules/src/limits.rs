@@ -22,6 +22,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::pkg::LIMITS,
     crate::service::LIMITS,
     crate::slsutil::LIMITS,
+    crate::status::LIMITS,
 ];
 
 /// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their `**kwargs` on to it.

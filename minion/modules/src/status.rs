@@ -2,6 +2,7 @@
 //! `/proc` on each call and store nothing.
 
 use super::{Args, Context, Function, FunctionError, FunctionResult, Host};
+use crate::limit::Limit;
 use crate::paths::{LastLink, Resolver};
 use crate::python::Regex;
 use crate::timezone::{format_time, now};
@@ -21,6 +22,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     Function::blocking("status.uptime", uptime),
 ];
+
+/// The command with which `status.pid` lists the processes. It is also the grain `ps`.
+pub(crate) const PS_COMMAND: &str = "ps -efHww";
+
+/// Salt runs the grain `ps` as a command, so a user who may set a grain could run any program.
+pub(crate) const LIMITS: &[Limit] = &[Limit::check(|query| {
+    query
+        .grain("ps")
+        .filter(|ps| ps != PS_COMMAND)
+        .map(|_| "another command in the grain 'ps'".into())
+})
+.of_functions(&["status.pid"])
+.never_bridged("remove the grain, or use ps.pgrep")];
 
 fn read(path: &str) -> Result<String, FunctionError> {
     std::fs::read_to_string(path)
@@ -145,7 +159,7 @@ fn pid(host: &Host, args: &Args) -> FunctionResult {
     let pattern = Regex::new(&args.required_text("sig")?)?;
     let own = std::process::id().to_string();
 
-    let listing = host.output(&host.tool("ps -efHww"))?;
+    let listing = host.output(&host.tool(PS_COMMAND))?;
     let mut pids = Vec::new();
     for line in listing.lines().skip(1) {
         // The columns begin with the user, the PID and the parent's PID. Leave out this process and `ps` itself.
@@ -177,7 +191,7 @@ fn uptime(_: &Context, _: &Args) -> FunctionResult {
     Ok(json!({
         "seconds": seconds,
         "days": seconds / 86_400,
-        "time": format!("{}:{:02}", seconds % 86_400 / 3600, seconds % 3600 / 60),
+        "time": format!("{}:{}", seconds % 86_400 / 3600, seconds % 3600 / 60),
         "since_t": since,
         "since_iso": since_iso.to_string(),
     })

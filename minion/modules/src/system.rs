@@ -3,7 +3,7 @@
 
 use crate::timezone::{format_time, now};
 use crate::validate::join_lines;
-use crate::{Args, ArgumentError, Function, FunctionResult, Host, HostMut};
+use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut};
 use jiff::fmt::strtime;
 use serde_json::json;
 
@@ -62,6 +62,36 @@ fn set_description(host: &HostMut, args: &Args) -> FunctionResult {
 
 fn set_name(host: &HostMut, args: &Args) -> FunctionResult {
     let name = args.word("hostname", ".-")?;
+    let old_name = crate::grains::hostname();
     host.run(&host.tool("hostname").arg(&name))?.checked()?;
+
+    // The new name has to resolve as the old one did. `localhost` keeps its own entry.
+    let rename = |line: &str| {
+        let (entry, comment) = line.split_at(line.find('#').unwrap_or(line.len()));
+        let words = entry.split_inclusive(char::is_whitespace).map(|word| {
+            let is_old = word.trim_end() == old_name && old_name != "localhost";
+            if is_old { word.replacen(&old_name, &name, 1) } else { word.to_owned() }
+        });
+        words.collect::<String>() + comment
+    };
+    edit_lines(host, "/etc/hosts", rename)?;
+
+    // Older systems of the RedHat family read the name from this file at boot.
+    let assign = |line: &str| {
+        if line.starts_with("HOSTNAME=") { format!("HOSTNAME={name}\n") } else { line.to_owned() }
+    };
+    edit_lines(host, "/etc/sysconfig/network", assign)?;
+
     host.write("/etc/hostname", name + "\n", 0o644).map(|()| json!(true).into())
+}
+
+/// Replaces each line of the file `path`, including its line break, by the result of `edit`. A file that would not change is not written.
+fn edit_lines(
+    host: &HostMut,
+    path: &str,
+    edit: impl Fn(&str) -> String,
+) -> Result<(), FunctionError> {
+    let old = host.read_config(path)?;
+    let new: String = old.split_inclusive('\n').map(edit).collect();
+    if new == old { Ok(()) } else { host.write(path, new, 0o644) }
 }

@@ -502,3 +502,14 @@ fn grains_equal_salts_on_the_throwaway_machine() {
 
     assert_same_grains("machine", &pairs_of_returns(&output.stderr)[0]);
 }
+
+#[test]
+fn grains_keep_the_domain_after_the_host_is_renamed() {
+    let prepare = "hostname old; echo '10.1.0.9 web.example.org old' > /etc/hosts
+        $OURS call --id web-1 --data-dir /run/ours system.set_computer_name new";
+
+    let returns = call_both_in_namespaces(prepare, &["grains.item nodename fqdn"]);
+
+    let expected = json!({"nodename": "new", "fqdn": "web.example.org"});
+    assert_eq!(returns[0], [expected.clone(), expected]);
+}

@@ -38,7 +38,7 @@ pub(super) fn add(facts: &mut Map, systemctl: &str) {
     }
 
     insert(facts, "transactional", which("transactional-update").is_some());
-    insert(facts, "ps", "ps -efHww");
+    insert(facts, "ps", crate::status::PS_COMMAND);
     insert(facts, "locale_info", locale_info());
     add_process(facts);
     add_versions(facts);

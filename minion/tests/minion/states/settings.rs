@@ -129,3 +129,20 @@ fn status_pid_finds_a_process_by_its_command_line() {
 
     assert!(found.as_str().expect("a string").lines().any(|pid| pid == own), "{found}");
 }
+
+#[test]
+fn status_pid_does_not_run_a_command_from_a_grain() {
+    let sandbox = StateSandbox::new(&[]);
+    sandbox.call("grains.setval ps id");
+
+    let parts = ["another command in the grain 'ps'", "remove the grain, or use ps.pgrep"];
+    sandbox.assert_fails("status.pid a", 1, &parts);
+}
+
+#[test]
+fn status_diskusage_selects_file_systems_by_type() {
+    let usage = StateSandbox::new(&[]).call("status.diskusage pro?");
+
+    assert_eq!(usage["/proc"], json!({"available": 0, "total": 0}));
+    assert!(usage.get("/").is_none(), "{usage}");
+}
