@@ -55,6 +55,8 @@ pub enum Request<'a> {
     },
     /// Collects the custom grains that the modules in the tree's `_grains` directory define.
     Grains,
+    /// Collects the grains that Salt itself finds on this host, without any custom ones.
+    CoreGrains,
     /// Runs an external pillar module. The response is the data that it adds to the minion's
     /// pillar.
     ExtPillar {

@@ -552,6 +552,10 @@ class Salt:
                 grains.update(found if isinstance(found, dict) else {})
         return grains
 
+    def do_core_grains(self):
+        opts = {**self.state.opts, "extension_modules": HOME + "/none", "grains": {}, "enable_fqdns_grains": True}
+        return self.salt.loader.grains(opts)
+
     def do_ext_pillar(self, name, arguments):
         modules = self.salt.loader.pillars(self.state.opts, self.state.functions)
         function = functools.partial(self._module(modules, "ext_pillar", name), self.state.opts["id"], copy.deepcopy(self.pillar))

@@ -101,13 +101,11 @@ impl TreeArgs {
 
         // Assess the tree for each minion in the grains file, or else for this host alone.
         let minions = match &self.grains {
-            Some(path) => {
-                read_minion_grains(path, &context.grains).map_err(|reason| MinionCliError {
-                    message: format!("cannot use the grains file {}: {reason}", path.display()),
-                    code: EXIT_USAGE,
-                })?
-            }
-            None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
+            Some(path) => read_minion_grains(path).map_err(|reason| MinionCliError {
+                message: format!("cannot use the grains file {}: {reason}", path.display()),
+                code: EXIT_USAGE,
+            })?,
+            None => Map::from_iter([(context.id.to_string(), json!({}))]),
         };
 
         Ok(json!(
@@ -228,33 +226,20 @@ impl TreeArgs {
     }
 }
 
-/// Reads a YAML file that maps minion ids to grains. Returns each minion's grains, merged over this
-/// machine's `host_grains`.
+/// Reads a YAML file that maps minion ids to the grains that they have in Salt.
 ///
 /// Fails if the file cannot be read, names no minion, or has an entry that is not a mapping.
-fn read_minion_grains(path: &Path, host_grains: &Map) -> Result<Map, String> {
+fn read_minion_grains(path: &Path) -> Result<Map, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     let document = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
 
-    let merge_grains = |(id, grains): (&String, &Value)| {
-        let grains = grains.as_object().ok_or_else(|| {
-            format!("the entry of minion '{id}' is not a mapping of grains; fix or remove it")
-        })?;
-        Ok((
-            id.clone(),
-            host_grains
-                .clone()
-                .into_iter()
-                .chain(grains.clone())
-                .chain([("id".into(), json!(id))])
-                .collect::<Value>(),
-        ))
-    };
-
-    let document = document.as_object().filter(|minions| !minions.is_empty());
-    document
-        .ok_or("it lists no minions; write `ID: {GRAIN: VALUE}` for each minion")?
-        .iter()
-        .map(merge_grains)
-        .collect()
+    let minions = document.as_object().filter(|minions| !minions.is_empty());
+    let minions =
+        minions.ok_or("it lists no minions; write `ID: {GRAIN: VALUE}` for each minion")?;
+    match minions.iter().find(|(_, grains)| !grains.is_object()) {
+        Some((id, _)) => {
+            Err(format!("the entry of minion '{id}' is not a mapping of grains; fix or remove it"))
+        }
+        None => Ok(minions.clone()),
+    }
 }

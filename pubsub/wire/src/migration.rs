@@ -32,7 +32,8 @@ pub struct Assessment {
 pub struct Finding {
     /// The effect on a migration to Saltern.
     pub kind: FindingKind,
-    /// The path of the file within its tree. Pillar files have the prefix `pillar:`.
+    /// The path of the file within its tree. Pillar files have the prefix `pillar:`. A finding
+    /// about a minion's system has `grains:` and the minion's id instead.
     pub file: String,
     /// The line number, starting at 1.
     pub line: usize,

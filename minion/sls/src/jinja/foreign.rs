@@ -11,7 +11,7 @@ use saltern_wire::function::Invocation;
 
 /// The names of Salt's Jinja filters that are not built in. If stock Salt is available, the filter
 /// `x` is called as the execution function `__filter__.x`.
-pub const FOREIGN_FILTERS: [&str; 1] = ["dns_check"];
+pub const FOREIGN_FILTERS: [&str; 2] = ["dns_check", "urlize"];
 
 /// An SLS file to render: its name, location, text and extra template variables.
 #[derive(Debug, Clone, Copy)]

@@ -1,5 +1,4 @@
-//! Renders each SLS with both Saltern and stock Salt, from the same grains and pillar, and reports
-//! the first difference in each.
+//! Renders each SLS with both Saltern and stock Salt, and reports the first difference in each. Each engine uses its own grains. The state tree is rendered with Saltern's pillar on both sides, and the pillar files are compared separately.
 //!
 //! Findings never show a value from a pillar file.
 
@@ -8,7 +7,7 @@ use super::render::{RenderedMinion, sls_names, validate_document};
 use super::{AssessmentInput, id_of_minion};
 use saltern_bridge::{Bridge, Peer, Request};
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::{BASE, Document, Minion, Renderer, SourceLocation, Tree};
+use saltern_sls::{BASE, Document, Host, Minion, Renderer, SourceLocation, Tree};
 use saltern_wire::function::Invocation;
 use saltern_wire::migration::FindingKind::{Mismatch, Unknown};
 use saltern_wire::{Map, Value};
@@ -22,6 +21,27 @@ struct ComparedTree<'a> {
     /// `pillar:` for the pillar tree.
     prefix: &'static str,
     tree: &'a Arc<dyn Tree>,
+}
+
+/// Completes the `salt_grains` of each minion with those that stock Salt collects on this machine.
+///
+/// `new_bridge` starts a Salt process. Fails if Salt does not start.
+pub(super) fn add_salt_grains(
+    input: &AssessmentInput<'_>,
+    minions: &mut [RenderedMinion],
+    new_bridge: &dyn Fn() -> Bridge,
+) -> io::Result<()> {
+    let files = ComparedTree { input, prefix: STATE_TREE, tree: &input.files };
+    let mut salt = new_bridge();
+    for rendered in minions {
+        let collected = salt
+            .request(&rendered.minion, &Request::CoreGrains, &files)
+            .map_err(io::Error::other)?;
+        for (name, value) in collected.as_object().into_iter().flatten() {
+            rendered.salt_grains.entry(name.as_str()).or_insert_with(|| value.clone());
+        }
+    }
+    Ok(())
 }
 
 /// Compares Saltern's rendering with stock Salt's for each SLS in `rendered`, each pillar SLS and
@@ -41,9 +61,10 @@ pub(super) fn compare_with_salt(
 
     // Start Salt first, so that a failure to start is an error and not a finding about the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
-    for RenderedMinion { minion, sls } in rendered {
+    for RenderedMinion { minion, sls, salt_grains, .. } in rendered {
         for sls in sls.iter().map(String::as_str).chain(["top"]) {
-            identical += usize::from(files.compare(&mut salt, minion, sls, findings)?);
+            identical +=
+                usize::from(files.compare(&mut salt, minion, salt_grains, sls, findings)?);
         }
     }
 
@@ -72,9 +93,10 @@ pub(super) fn compare_with_salt(
     // Compare the pillar tree in a new Salt process.
     let pillar = ComparedTree { input, prefix: PILLAR_TREE, tree: &input.pillar };
     let mut salt = new_bridge();
-    for minion in input.minions {
+    for (minion, RenderedMinion { salt_grains, .. }) in input.minions.iter().zip(rendered) {
         for sls in sls_names(&input.pillar)?.iter().map(String::as_str).chain(["top"]) {
-            identical += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);
+            identical +=
+                usize::from(pillar.compare(&mut salt, minion, salt_grains, sls, findings)?);
         }
     }
 
@@ -83,7 +105,7 @@ pub(super) fn compare_with_salt(
 
 impl ComparedTree<'_> {
     /// Renders the SLS `sls` for `minion` with both Saltern and stock Salt, and returns whether the
-    /// data is identical.
+    /// data is identical. Salt uses `salt_grains` instead of the minion's grains.
     ///
     /// A difference is added to `findings`. A missing or encrypted file is skipped and returns
     /// `false`.
@@ -91,6 +113,7 @@ impl ComparedTree<'_> {
         &self,
         salt: &mut Bridge,
         minion: &Minion,
+        salt_grains: &Map,
         sls: &str,
         findings: &mut Findings,
     ) -> io::Result<bool> {
@@ -109,6 +132,8 @@ impl ComparedTree<'_> {
         // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
         // same one.
         salt.reset_minion_data();
+        let grains = from_json(&salt_grains.clone().into(), /* ordered */ false);
+        let in_salt = Minion { grains, ..minion.clone() };
 
         let request = Request::Render {
             environment: BASE,
@@ -122,7 +147,7 @@ impl ComparedTree<'_> {
         let file_start = SourceLocation { file: path.clone(), line: 1 };
         let is_unvalidated =
             self.prefix == STATE_TREE && findings.unvalidated_files.contains(&path);
-        let (kind, location, description) = match (salt.request(minion, &request, self), ours) {
+        let (kind, location, description) = match (salt.request(&in_salt, &request, self), ours) {
             (Ok(salt_data), Ok(ours)) => {
                 let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
                 let Some((keys, description)) = first_difference(&salt_data, &to_json(&ours.data))

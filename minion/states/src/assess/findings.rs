@@ -10,6 +10,9 @@ pub(super) const STATE_TREE: &str = "";
 /// The prefix of pillar tree paths in findings.
 pub(super) const PILLAR_TREE: &str = "pillar:";
 
+/// The prefix of findings about a minion's grains. The minion's ID takes the place of the path.
+pub(super) const GRAINS_FILE: &str = "grains:";
+
 /// The results that an assessment has collected so far.
 #[derive(Default)]
 pub(super) struct Findings {
@@ -83,6 +86,11 @@ impl Findings {
         self.at(tree, location).any(|finding| finding.message.contains(text))
     }
 
+    /// Returns whether the message of any finding contains `text`.
+    pub(super) fn mention_anywhere(&self, text: &str) -> bool {
+        self.all.iter().any(|finding| finding.message.contains(text))
+    }
+
     /// Returns whether there is a finding of this `kind` at `location`. `tree` is the path prefix
     /// that identifies the state tree or the pillar tree.
     pub(crate) fn has(&self, kind: FindingKind, tree: &str, location: &SourceLocation) -> bool {
@@ -122,7 +130,7 @@ impl Findings {
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
         let blocking = count(FindingKind::Refused) + count(FindingKind::Mismatch);
         let unknown = count(FindingKind::Unknown);
-        let verdict =
+        let mut verdict: String =
             match (blocking, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
                 (1.., ..) => {
                     format!("Do not switch yet: {} would not work as in Salt.", places(blocking))
@@ -142,6 +150,11 @@ impl Findings {
                     .into(),
                 (0, 0, 0, 0) => "You can switch: everything is built in.".into(),
             };
+
+        let differing = count(FindingKind::Differs);
+        if blocking + unknown == 0 && differing > 0 {
+            verdict += &format!(" First check {} that will behave differently.", places(differing));
+        }
 
         let format_places = |places: BTreeSet<(String, usize)>| {
             places.iter().map(|(file, line)| format!("{file}:{line}")).collect()

@@ -1,12 +1,15 @@
 //! Assesses how a Salt tree would behave under Saltern, without running it.
 //!
-//! An assessment has up to four passes:
+//! An assessment has up to five passes:
 //!
 //! 1. For each given minion, render its pillar and top file, compile its highstate, and validate
 //!    each state and its templates. The result is exact for these minions.
 //! 2. Render every remaining SLS on its own, for the first minion.
 //! 3. Scan every file as text. This covers all template branches, but only by pattern matching.
-//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results.
+//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results. Each engine
+//!    uses its own grains.
+//! 5. Check that Saltern runs on each minion's system, and that no output depends on a grain that
+//!    differs from Salt's.
 //!
 //! No state runs. States are validated by the same code that rejects them in a real run. Anything
 //! that cannot be validated is reported as unknown, and counts against switching to Saltern.
@@ -16,6 +19,7 @@
 
 mod compare;
 mod findings;
+mod grains;
 mod offline;
 mod render;
 mod scan;
@@ -28,7 +32,8 @@ pub use template::FileTemplate;
 use findings::Findings;
 use saltern_bridge::{Bridge, CustomModules};
 use saltern_sls::compile::State;
-use saltern_sls::{Error, Host, Minion, Tree};
+use saltern_sls::{Error, Minion, Tree};
+use saltern_wire::Map;
 use saltern_wire::migration::Assessment;
 use std::io;
 use std::sync::Arc;
@@ -45,18 +50,25 @@ pub struct AssessmentInput<'a> {
     pub pillar: Arc<dyn Tree>,
     /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
     pub custom_python: &'a CustomModules,
-    /// The minions for which the trees are rendered.
+    /// The minions for which the trees are rendered, with the grains that they would have in Saltern.
     pub minions: &'a [Minion],
+    /// The grains that each of `minions` has in Salt, as far as the operator has given them.
+    pub salt_grains: &'a [Map],
     /// The execution functions that templates in the state tree can call.
-    pub host: Arc<dyn Host>,
+    pub host: Arc<OfflineHost>,
     /// The execution functions that templates in the pillar tree can call.
-    pub pillar_host: Arc<dyn Host>,
+    pub pillar_host: Arc<OfflineHost>,
     /// A function that returns whether a state function with the given name is built in.
     pub has_state: fn(&str) -> bool,
     /// A function that returns the errors with which a minion would reject a state if it could not
     /// fall back on stock Salt.
     pub validate_state: &'a dyn Fn(&State, &Minion) -> Vec<Error>,
+    /// A function that returns the errors with which a minion that has masters would reject the whole run, because a file or a pillar key of the state is missing. The flag is whether to generate the state's content, too.
+    pub find_missing_inputs: &'a MissingInputsFn<'a>,
 }
+
+/// The type of [`AssessmentInput::find_missing_inputs`].
+pub type MissingInputsFn<'a> = dyn Fn(&State, &Minion, bool) -> io::Result<Vec<Error>> + 'a;
 
 /// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
 ///
@@ -70,12 +82,17 @@ pub fn assess(
     new_bridge: Option<&dyn Fn() -> Bridge>,
 ) -> io::Result<Assessment> {
     let mut findings = Findings::default();
-    let rendered = render::render_trees(input, &mut findings)?;
-    text_pass::scan_trees(input, &mut findings)?;
+    let mut rendered = render::render_trees(input, &mut findings)?;
+    if let Some(new_bridge) = new_bridge {
+        compare::add_salt_grains(input, &mut rendered, new_bridge)?;
+    }
+    text_pass::scan_trees(input, &grains::unchecked_grains(&rendered), &mut findings)?;
 
     let same_as_salt = new_bridge
         .map(|bridge| compare::compare_with_salt(input, &rendered, bridge, &mut findings))
         .transpose()?;
+    grains::check_grains(input, &rendered, &mut findings)?;
+
     let sls_count = render::sls_names(&input.files)?.len();
     Ok(Assessment {
         minions: input.minions.iter().map(id_of_minion).collect(),

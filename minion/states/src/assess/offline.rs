@@ -1,10 +1,12 @@
 //! Provides execution functions to templates that are rendered only to be checked, which must have
 //! no side effects.
 
+use parking_lot::Mutex;
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::{Decrypt, Error, ErrorKind, Host, Minion, Renderer};
 use saltern_wire::Value;
 use saltern_wire::function::Invocation;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The suffix of the error message for a function call that might succeed in a real run.
@@ -21,16 +23,36 @@ pub struct OfflineHost {
     /// Whether this host imitates a master that renders pillar. It then offers only the few
     /// functions that masters have, and accepts encrypted values without decrypting them.
     pub for_pillar: bool,
+    /// The functions that were looked up and are not available.
+    missing_functions: Mutex<BTreeSet<String>>,
+}
+
+impl OfflineHost {
+    /// Creates a wrapper around `host`. The arguments are described at the fields of the same names.
+    pub fn new(host: Arc<dyn Host>, may_run: fn(&str) -> bool, for_pillar: bool) -> Self {
+        Self { host, may_run, for_pillar, missing_functions: Mutex::default() }
+    }
+
+    /// Returns the functions that were looked up so far and are not available. A template may have called them, or only tested for them.
+    pub(super) fn missing_functions(&self) -> BTreeSet<String> {
+        self.missing_functions.lock().clone()
+    }
 }
 
 impl Host for OfflineHost {
     fn has_function(&self, function: &str) -> bool {
-        if !self.for_pillar {
-            return self.host.has_function(function);
+        let is_available = if self.for_pillar {
+            Renderer::has_function(function)
+                || MINE_FUNCTIONS.contains(&function)
+                || HOST_FUNCTIONS.contains(&function)
+        } else {
+            self.host.has_function(function)
+        };
+
+        if !is_available {
+            self.missing_functions.lock().insert(function.into());
         }
-        Renderer::has_function(function)
-            || MINE_FUNCTIONS.contains(&function)
-            || HOST_FUNCTIONS.contains(&function)
+        is_available
     }
 
     fn call(&self, call: Invocation) -> Result<Value, Error> {

@@ -4,9 +4,10 @@
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::{AssessmentInput, FileTemplate};
 use saltern_sls::compile::{High, State};
-use saltern_sls::data::{Value, map_of, pairs};
+use saltern_sls::data::{Value, map_of, pairs, python_str};
 use saltern_sls::top::{self, SlsSelection, TOP_FILE};
 use saltern_sls::{BASE, Document, Error, Minion, Renderer, SourceLocation, Tree, pillar};
+use saltern_wire::Map;
 use saltern_wire::migration::FindingKind::{self, Differs, Refused, Unknown};
 use std::collections::BTreeSet;
 use std::io;
@@ -22,6 +23,10 @@ const DIFFERING_ARGUMENTS: [(&str, &str); 2] = [
 pub(super) struct RenderedMinion {
     pub minion: Minion,
     pub sls: BTreeSet<String>,
+    /// The grains that the minion has in Salt, as far as they are known.
+    pub salt_grains: Map,
+    /// Whether the top file assigns any SLS to the minion, even one without states.
+    pub is_in_top_file: bool,
 }
 
 /// Compiles the highstate of every minion, then renders each SLS that no highstate includes.
@@ -34,12 +39,12 @@ pub(super) fn render_trees(
     findings: &mut Findings,
 ) -> io::Result<Vec<RenderedMinion>> {
     let mut minions = Vec::new();
-    for minion in input.minions {
-        minions.push(assess_highstate(input, minion, findings)?);
+    for (minion, salt_grains) in input.minions.iter().zip(input.salt_grains) {
+        minions.push(assess_highstate(input, minion, salt_grains, findings)?);
     }
 
-    // Report it if there is a top file, but none of the minions got any states from it.
-    if minions.iter().all(|rendered| rendered.sls.is_empty())
+    // Report it if there is a top file, but it assigns no SLS to any of the minions.
+    if !minions.iter().any(|rendered| rendered.is_in_top_file)
         && input.files.read(BASE, TOP_FILE)?.is_some()
     {
         let message = "no highstate was checked, because the top file matches none of the \
@@ -53,46 +58,89 @@ pub(super) fn render_trees(
     }
 
     let mut remaining_sls = sls_names(&input.files)?;
-
-    // Skip the pillars and top files that formulas keep among their states for their own tests.
-    remaining_sls.retain(|sls| {
-        !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top")
-    });
     remaining_sls.retain(|sls| !minions.iter().any(|rendered| rendered.sls.contains(sls)));
 
     // Render the remaining SLS one by one, for the first minion.
     let Some(first) = minions.first_mut() else { return Ok(minions) };
     for sls in remaining_sls {
         let renderer = Renderer::new(input.files.clone(), input.host.clone(), &first.minion);
-        // On its own, an SLS may lack the pillar and requisites that it has in real use. Its states
-        // are therefore only gathered, and not ordered.
-        match High::gather(
-            &renderer,
-            &[SlsSelection {
-                environment: BASE.into(),
-                sls: sls.clone(),
-                ..SlsSelection::default()
-            }],
-        ) {
-            Ok(high) => {
-                let own_states =
-                    high.states().filter(|state| state.sls == sls && !state.function.is_empty());
-                for state in own_states {
-                    assess_state(input, &renderer, &state, findings)?;
-                }
-            }
-            Err(errors) => {
-                for error in &errors {
-                    findings.add_error(Unknown, STATE_TREE, error);
-                }
-                validate_single_sls(input, &renderer, &sls, findings)?;
-            }
+        if is_test_data(input, &renderer, &sls) {
+            continue;
         }
 
+        assess_unassigned_sls(input, &renderer, &sls, findings)?;
         first.sls.insert(sls);
     }
 
     Ok(minions)
+}
+
+/// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for its own tests. A file with such a name counts as states if it declares a built-in one.
+fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, sls: &str) -> bool {
+    if !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top") {
+        return false;
+    }
+
+    let Ok(Some(document)) = renderer.render_sls(BASE, sls, &Value::UNDEFINED) else { return true };
+    let Ok(high) = High::from_document(renderer, BASE, None, &without_includes(document)) else {
+        return true;
+    };
+    !high.states().any(|state| (input.has_state)(&state.full_function()))
+}
+
+/// Validates the states that `sls` declares or extends. No highstate includes it.
+fn assess_unassigned_sls(
+    input: &AssessmentInput<'_>,
+    renderer: &Renderer,
+    sls: &str,
+    findings: &mut Findings,
+) -> io::Result<()> {
+    let selection =
+        SlsSelection { environment: BASE.into(), sls: sls.into(), ..SlsSelection::default() };
+    let high = match High::gather(renderer, &[selection]) {
+        Ok(high) => high,
+        Err(errors) => {
+            for error in &errors {
+                findings.add_error(Unknown, STATE_TREE, error);
+            }
+            return validate_single_sls(input, renderer, sls, findings);
+        }
+    };
+
+    // On its own, an SLS may lack the requisites that it has in real use. Its states are therefore only gathered, and not ordered.
+    for state in high.states().filter(|state| state.sls == sls && !state.function.is_empty()) {
+        assess_state(input, renderer, &state, Unknown, findings)?;
+    }
+
+    // Only compiling applies `extend`.
+    let extended = extended_ids(renderer, sls)?;
+    if !extended.is_empty()
+        && let Ok(low) = high.compile()
+    {
+        for state in low.states().filter(|state| extended.contains(&state.id)) {
+            assess_state(input, renderer, state, Unknown, findings)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the IDs of the states that `sls` extends. Fails if the file cannot be read.
+fn extended_ids(renderer: &Renderer, sls: &str) -> io::Result<Vec<String>> {
+    let file = renderer.tree().read_sls(BASE, sls)?;
+    let Some((path, source)) = file.filter(|(_, source)| source.contains("extend")) else {
+        return Ok(Vec::new());
+    };
+
+    let document = renderer.render_document(BASE, sls, &path, &source, &Value::UNDEFINED);
+    let extend = document.ok().and_then(|document| document.data.get_attr("extend").ok());
+    Ok(extend.iter().flat_map(pairs).map(|(id, _)| python_str(&id)).collect())
+}
+
+/// Returns `document` without its `include` list.
+pub(super) fn without_includes(mut document: Document) -> Document {
+    document.data =
+        map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
+    document
 }
 
 /// Validates the states of one SLS, regardless of errors in the SLS that it includes.
@@ -122,19 +170,16 @@ fn validate_single_sls(
 pub(super) fn validate_document(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,
-    mut document: Document,
+    document: Document,
     location: Option<&SourceLocation>,
     findings: &mut Findings,
 ) -> io::Result<()> {
     let reported_location = |original: &SourceLocation| location.unwrap_or(original).clone();
-    document.data =
-        map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
-
-    match High::from_document(renderer, BASE, None, &document) {
+    match High::from_document(renderer, BASE, None, &without_includes(document)) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
                 state.location = reported_location(&state.location);
-                assess_state(input, renderer, &state, findings)?;
+                assess_state(input, renderer, &state, Unknown, findings)?;
             }
         }
         Err(errors) => {
@@ -171,9 +216,15 @@ pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
 fn assess_highstate(
     input: &AssessmentInput<'_>,
     minion: &Minion,
+    salt_grains: &Map,
     findings: &mut Findings,
 ) -> io::Result<RenderedMinion> {
-    let mut rendered = RenderedMinion { minion: minion.clone(), sls: BTreeSet::new() };
+    let mut rendered = RenderedMinion {
+        minion: minion.clone(),
+        sls: BTreeSet::new(),
+        salt_grains: salt_grains.clone(),
+        is_in_top_file: false,
+    };
 
     // An error normally means that a real run would be refused. But if custom Python grains or the
     // pillar are missing here, a real run may work, so the error counts as unknown.
@@ -196,11 +247,12 @@ fn assess_highstate(
         findings.add_error(severity, STATE_TREE, &error);
         Vec::new()
     });
+    rendered.is_in_top_file = !selected_sls.is_empty();
 
     match High::gather(&renderer, &selected_sls).and_then(High::compile) {
         Ok(low) => {
             for state in low.states() {
-                assess_state(input, &renderer, state, findings)?;
+                assess_state(input, &renderer, state, severity, findings)?;
             }
             rendered.sls.extend(low.states().map(|state| state.sls.clone()));
         }
@@ -243,10 +295,13 @@ fn select_from_top(
 /// Validates one state and records the results in `findings`. If the state is valid and built in,
 /// its file templates are rendered too. A state whose only problem is that it needs stock Salt (the
 /// bridge) is recorded in `bridged_states`.
+///
+/// `severity` is the kind of finding for a missing file or pillar key, which may depend on a pillar that the assessment does not have.
 fn assess_state(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,
     state: &State,
+    severity: FindingKind,
     findings: &mut Findings,
 ) -> io::Result<()> {
     let errors = (input.validate_state)(state, renderer.minion());
@@ -260,13 +315,19 @@ fn assess_state(
         findings.add(Differs, STATE_TREE, &state.location, *message);
     }
 
+    let templates = FileTemplate::for_state(&*input.files, state)?;
+    let generates_content = errors.is_empty() && templates.is_empty();
+    for error in (input.find_missing_inputs)(state, renderer.minion(), generates_content)? {
+        findings.add_error(severity, STATE_TREE, &error);
+    }
+
     if errors.is_empty() {
         findings
             .built_in_states
             .entry(function)
             .or_default()
             .insert((state.location.file.clone(), state.location.line));
-        for template in FileTemplate::for_state(&*input.files, state)? {
+        for template in templates {
             // An error counts as unknown, because the template may depend on earlier states.
             if let Err(error) = template.render(renderer) {
                 findings.add_error(Unknown, STATE_TREE, &error);

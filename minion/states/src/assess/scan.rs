@@ -66,14 +66,50 @@ impl<'a> JinjaTag<'a> {
         let functions = salt_words.filter_map(move |(offset, word)| {
             Some((offset, function_at(&text[offset + word.len()..])?))
         });
-        let filters = text
-            .match_indices('|')
-            .map(move |(offset, _)| (offset, leading_name(text[offset + 1..].trim_start())));
+
+        // A filter follows `|`, is the subject of a `filter` block, or is named in `map('…')`.
+        let block = (self.first_word() == "filter").then(|| text.match_indices("filter").next());
+        let marks =
+            text.match_indices('|').chain(text.match_indices("map(")).chain(block.flatten());
+        let filters = marks.map(move |(offset, mark)| {
+            let rest = text[offset + mark.len()..].trim_start();
+            (offset, leading_name(rest.trim_start_matches(['"', '\''])))
+        });
         let all = functions.chain(filters.filter(|(_, name)| FOREIGN_FILTERS.contains(name)));
         all.map(move |(offset, name)| NameUse {
             line: line + text[..offset].matches('\n').count(),
             name,
         })
+    }
+
+    /// Returns whether the tag looks up `function` in `salt` without calling it, as in `'x.y' in salt` or `salt['x.y'] is defined`.
+    pub(super) fn tests_for(&self, function: &str) -> bool {
+        let is_lookup = |(offset, _): (usize, &str)| {
+            let rest = &self.text[offset + function.len()..];
+            !rest.starts_with(is_name_char)
+                && !rest.trim_start_matches(['"', '\'', ']', ' ']).starts_with('(')
+        };
+        self.words().contains(&"salt") && self.text.match_indices(function).any(is_lookup)
+    }
+
+    /// Returns whether the tag appears to read `key` from the variable or module `source`, as in `grains.key`, `grains['key']` or `salt['grains.get']('key')`.
+    pub(super) fn reads(&self, source: &str, key: &str) -> bool {
+        let mut words = self.words();
+        words.retain(|word| {
+            !matches!(*word, "get" | "item" | "has_value" | "equals" | "not" | "in")
+        });
+        let is_filter_by = |before: &str| source == "grains" && before == "grain";
+        let is_membership_test = self.text.contains(&format!(" in {source}"));
+        words.windows(2).any(|pair| {
+            (pair[1] == key && (pair[0] == source || is_filter_by(pair[0])))
+                || (is_membership_test && pair[0] == key && pair[1] == source)
+        })
+    }
+
+    /// Returns the identifiers and numbers in the tag, including those within strings.
+    pub(super) fn words(&self) -> Vec<&'a str> {
+        let words = self.text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.filter(|word| !word.is_empty()).collect()
     }
 
     /// Returns the path of the template that this tag imports, includes or extends, or `None` for

@@ -3,31 +3,32 @@
 
 use super::findings::{Findings, PILLAR_TREE, STATE_TREE};
 use super::scan::{self, JinjaTag};
-use super::{AssessmentInput, template};
+use super::{AssessmentInput, grains, template};
 use saltern_bridge::{CustomModules, needs_daemons};
-use saltern_sls::{BASE, Renderer, SourceLocation, pillar};
-use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unreached};
+use saltern_modules::grains::DifferingGrain;
+use saltern_sls::top::TOP_FILE;
+use saltern_sls::{BASE, Host, Renderer, SourceLocation, pillar};
+use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown, Unreached};
 use std::io;
 
-/// The directories of custom Python modules for Salt's daemons. Saltern does not load them.
-const UNSUPPORTED_MODULE_DIRS: [&str; 10] = [
-    "_auth",
-    "_beacons",
-    "_engines",
-    "_executors",
-    "_matchers",
-    "_output",
-    "_proxy",
-    "_returners",
-    "_runners",
-    "_wheel",
-];
+/// The directories of custom Python modules that change which states run, or how. Saltern does not load them.
+const UNSUPPORTED_MODULE_DIRS: [&str; 3] = ["_executors", "_matchers", "_proxy"];
+
+/// The directories of custom Python modules for Salt's daemons and commands. Saltern does not load them either, but states run without them.
+const UNUSED_MODULE_DIRS: [&str; 7] =
+    ["_auth", "_beacons", "_engines", "_output", "_returners", "_runners", "_wheel"];
 
 /// Scans all files of the state tree and the pillar tree as text, and adds the results to
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.
 ///
+/// `unchecked_grains` are the grains that differ from Salt's in a way that no rendering can compare.
+///
 /// Fails if a tree cannot be read.
-pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -> io::Result<()> {
+pub(super) fn scan_trees(
+    input: &AssessmentInput<'_>,
+    unchecked_grains: &[&DifferingGrain],
+    findings: &mut Findings,
+) -> io::Result<()> {
     // Report targets in the pillar's top file that a minion can match by forging its grains.
     for minion in input.minions {
         // Errors are ignored here, because the rendering pass has already reported them.
@@ -52,7 +53,13 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
     }
 
     // Scan every file, except documentation and hidden top-level entries.
-    for (tree_prefix, tree) in [(STATE_TREE, &input.files), (PILLAR_TREE, &input.pillar)] {
+    let trees =
+        [(STATE_TREE, &input.files, &input.host), (PILLAR_TREE, &input.pillar, &input.pillar_host)];
+    for (tree_prefix, tree, host) in trees {
+        // The scan looks up functions too, so first take those that the renderings looked up.
+        let mut missing_functions = host.missing_functions();
+        missing_functions.retain(|name| !name.starts_with("__filter__."));
+
         for file in tree
             .list(BASE)?
             .into_iter()
@@ -62,7 +69,27 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
                 report_python_file(tree_prefix, &SourceLocation { file, line: 1 }, findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
                 let source = template::read(&**tree, BASE, &file)?.unwrap_or_default();
+                for tag in scan::tags(&source) {
+                    let location = SourceLocation { file: file.clone(), line: tag.line };
+                    for function in missing_functions.iter().filter(|name| tag.tests_for(name)) {
+                        report_function_test(tree_prefix, &location, function, findings);
+                    }
+                    for grain in
+                        unchecked_grains.iter().filter(|grain| tag.reads("grains", grain.name))
+                    {
+                        let message = format!("the template reads {}", grains::describe(grain));
+                        findings.add(Unknown, tree_prefix, &location, message);
+                    }
+                }
                 scan_file(input, tree_prefix, &file, &source, findings);
+            }
+        }
+
+        // A template has computed the names that remain, so their location is unknown.
+        for function in missing_functions {
+            if !findings.mention_anywhere(&format!("'{function}'")) {
+                let location = SourceLocation { file: TOP_FILE.into(), line: 1 };
+                report_function_test(tree_prefix, &location, &function, findings);
             }
         }
     }
@@ -86,6 +113,22 @@ pub(super) fn scan_trees(input: &AssessmentInput<'_>, findings: &mut Findings) -
     }
 
     Ok(())
+}
+
+/// Reports that a template tests whether `function` exists. It is not built in, so the template may take another branch than in Salt.
+fn report_function_test(
+    tree: &str,
+    location: &SourceLocation,
+    function: &str,
+    findings: &mut Findings,
+) {
+    let test = format!("the test for the execution function '{function}'");
+    if needs_daemons(function) {
+        let message = format!("{test} is true only in Salt, whose own daemons the function needs");
+        findings.add(Refused, tree, location, message);
+    } else {
+        findings.add(Bridge, tree, location, test);
+    }
 }
 
 /// Adds a finding for the custom Python file at `location`, according to its top-level directory
@@ -113,6 +156,12 @@ fn report_python_file(tree: &str, location: &SourceLocation, findings: &mut Find
             tree,
             location,
             format!("custom modules in {dir} are not supported and are not loaded"),
+        ),
+        dir if UNUSED_MODULE_DIRS.contains(&dir) => findings.add(
+            Differs,
+            tree,
+            location,
+            format!("custom modules in {dir} are not loaded; states do not need them"),
         ),
         _ => {}
     }
@@ -218,11 +267,8 @@ fn are_renderers_built_in(shebang: &str) -> bool {
 /// Returns whether a Jinja tag uses a grain for more than printing it. The grains `id` and `labels`
 /// do not count, because the masters set them and a minion cannot forge them.
 fn decides_by_grain(tag: &JinjaTag<'_>) -> bool {
-    let words: Vec<&str> = tag
-        .text
-        .split(|c: char| !c.is_alphanumeric() && c != '_')
-        .filter(|word| !matches!(*word, "" | "get"))
-        .collect();
+    let mut words = tag.words();
+    words.retain(|word| *word != "get");
     let is_forgeable_grain = |index: usize| {
         words[index] == "grains" && !matches!(words.get(index + 1), Some(&("id" | "labels")))
     };

@@ -7,6 +7,7 @@ use crate::assess::{AssessmentInput, OfflineHost};
 use crate::masters::{Masters, Pending, Request, Response};
 use crate::settings::StateSettings;
 use saltern_bridge::Bridge;
+use saltern_modules::grains::{DIFFERING_GRAINS, merge_layers};
 use saltern_modules::{Context, FunctionError, find_state};
 use saltern_sls::Minion;
 use saltern_sls::data::from_json;
@@ -36,7 +37,7 @@ impl Masters for StubAgent {
 }
 
 /// Assesses how the local state tree and pillar tree would behave under Saltern. `minions` maps
-/// each minion ID to its grains.
+/// each minion ID to the grains that it has in Salt. Those that are not given are taken from this machine.
 ///
 /// With `against_salt`, the trees are also rendered by stock Salt and compared, and templates may
 /// run commands. Without it, templates can call only read-only functions.
@@ -58,7 +59,17 @@ pub fn assess(
     );
 
     let run_context = &engine.run_context;
-    let build_minion = |(id, grains): (&String, &Value)| {
+    let salt_grains: Vec<Map> = minions
+        .iter()
+        .map(|(id, given)| {
+            let mut grains = run_context.settings.salt.grains.clone();
+            grains.extend(given.as_object().cloned().unwrap_or_default());
+            grains.insert("id".into(), id.as_str().into());
+            grains
+        })
+        .collect();
+    let build_minion = |(id, salt_grains): (&String, &Map)| {
+        let grains = &Value::from(grains_in_saltern(&engine.host.context, id, salt_grains));
         let mut options = run_context.options.borrow().clone();
         options.insert("id".into(), id.as_str().into());
         let keep_key_order = false;
@@ -74,21 +85,24 @@ pub fn assess(
     };
 
     // Build the host on which templates call functions. Pillar templates get a separate one.
-    let host = |for_pillar| {
-        Arc::new(OfflineHost { host: run_context.templates.clone(), may_run, for_pillar })
-    };
+    let host =
+        |for_pillar| Arc::new(OfflineHost::new(run_context.templates.clone(), may_run, for_pillar));
     let custom_python = run_context.custom_python()?;
     let input = AssessmentInput {
         files: run_context.files(),
         pillar: Arc::new(LocalRoots::of_pillar(&run_context.settings)),
         environment: run_context.settings.options.get("saltenv").and_then(Value::as_str),
         custom_python: &custom_python,
-        minions: &minions.iter().map(build_minion).collect::<Vec<_>>(),
+        minions: &minions.keys().zip(&salt_grains).map(build_minion).collect::<Vec<_>>(),
+        salt_grains: &salt_grains,
         host: host(false),
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),
         validate_state: &|state, minion| {
             engine.find_problems(&custom_python, state, minion).into_errors()
+        },
+        find_missing_inputs: &|state, minion, generates_content| {
+            engine.find_missing_inputs(state, minion, generates_content)
         },
     };
 
@@ -97,4 +111,13 @@ pub fn assess(
     };
     crate::assess::assess(&input, against_salt.then_some(&new_bridge as &dyn Fn() -> Bridge))
         .map_err(failed)
+}
+
+/// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt. This machine supplies those that are not given, and those that Saltern computes differently.
+fn grains_in_saltern(this_machine: &Context, id: &str, salt_grains: &Map) -> Map {
+    let mut shared = salt_grains.clone();
+    shared.retain(|name, _| !DIFFERING_GRAINS.iter().any(|grain| grain.name == name));
+
+    let id = id.parse().unwrap_or_else(|_| this_machine.id.clone());
+    merge_layers(&id, &this_machine.grains, &shared, &Map::new())
 }

@@ -15,11 +15,11 @@ use super::validate::arguments_for;
 use crate::assess::FileTemplate;
 use crate::files::RemoteFiles;
 use saltern_modules::{
-    self as modules, Args, FunctionError, Host, Invocation, find_state, preflight,
+    self as modules, Args, FunctionError, Host, Invocation, Tree as _, find_state, preflight,
 };
 use saltern_sls::compile::{Low, State};
 use saltern_sls::data::python_str;
-use saltern_sls::{BASE, Error, Renderer, SourceLocation};
+use saltern_sls::{BASE, Error, Minion, Renderer, SourceLocation};
 use saltern_wire::catalog::{self, Flag, Runner};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -65,8 +65,12 @@ impl Engine {
         let Some(remote) = &self.run_context.remote else { return Ok(()) };
         let without_location =
             |error: io::Error| vec![SourceLocation::default().error(error.to_string())];
+        let is_file = |file: &TreeFile| -> io::Result<Option<bool>> {
+            let Some(revision) = remote.revision(&file.environment)? else { return Ok(None) };
+            Ok(revision.entry(&file.path)?.map(|entry| entry.kind.is_file()))
+        };
         let required =
-            low.states().map(|state| RequiredFiles::for_state(&self.host, remote, state));
+            low.states().map(|state| RequiredFiles::for_state(&self.host, &is_file, state));
         let required = required.collect::<io::Result<Vec<_>>>().map_err(without_location)?;
         fetch_required_files(&self.host, remote, &required).map_err(without_location)?;
 
@@ -75,6 +79,55 @@ impl Engine {
         let errors = self.find_certain_failures(remote, &required);
         self.run_context.renderer.replace(run_renderer);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// Returns the errors with which [`Engine::prefetch`] would reject a run of `state` on `minion`, if the masters had the files of the local state tree. With `generates_content`, this includes a missing pillar key.
+    ///
+    /// Fails if the tree cannot be read.
+    pub(super) fn find_missing_inputs(
+        &self,
+        state: &State,
+        minion: &Minion,
+        generates_content: bool,
+    ) -> io::Result<Vec<Error>> {
+        let tree = &*self.run_context;
+        let environments = tree.files().environments();
+        let is_file = |TreeFile { environment, path }: &TreeFile| -> io::Result<Option<bool>> {
+            // The masters may have an environment that the local tree lacks.
+            if !environments.contains(environment) {
+                return Ok(Some(state.function != "recurse"));
+            }
+            if tree.file(environment, path).map_err(io::Error::other)?.is_some() {
+                return Ok(Some(true));
+            }
+            Ok(tree.list(environment, path).map_err(io::Error::other)?.map(|_| false))
+        };
+
+        let required = RequiredFiles::for_state(&self.host, &is_file, state)?;
+        if required.is_conditional() {
+            return Ok(Vec::new());
+        }
+
+        let mut problems = required.missing.clone();
+        if problems.is_empty()
+            && generates_content
+            && !required.has_slot
+            && required.files.is_empty()
+        {
+            let renderer = Renderer::new(tree.files(), tree.templates.clone(), minion);
+            let own_renderer = tree.renderer.replace(Some(renderer));
+            problems.extend(self.try_content(&required).map(|failure| failure.to_string()));
+            tree.renderer.replace(own_renderer);
+        }
+
+        let refuse = |problem: String| {
+            state.location.error(format!(
+                "state '{}': {problem}; Salt fails only this state, but a minion with masters \
+                 refuses the whole run",
+                state.id
+            ))
+        };
+        Ok(problems.into_iter().map(refuse).collect())
     }
 
     /// Generates the file content of each state in advance, without writing it, and returns an
@@ -103,7 +156,7 @@ impl Engine {
                 let has_final_inputs = pillar_unchanged
                     && (inputs_unchanged || !state_files.has_template())
                     && !state_files.has_slot;
-                if let Some(failure) = self.try_content(remote, state_files)
+                if let Some(failure) = self.try_content(state_files)
                     && has_final_inputs
                 {
                     problems.push(failure.to_string());
@@ -129,11 +182,7 @@ impl Engine {
 
     /// Generates the file content of one state in advance, without writing it, and returns the
     /// error if that fails. Returns `None` if it succeeds, or if the result depends on the host.
-    fn try_content(
-        &self,
-        remote: &RemoteFiles,
-        state_files: &RequiredFiles<'_>,
-    ) -> Option<FunctionError> {
+    fn try_content(&self, state_files: &RequiredFiles<'_>) -> Option<FunctionError> {
         let check_content = |function: &str, args: &Args| {
             self.run_as_trial(|| preflight::check_content(&self.host, function, args))?.err()
         };
@@ -143,7 +192,9 @@ impl Engine {
             // Stock Salt renders these templates with its own variables. The trial only fetches
             // their imports, and its result is ignored.
             let renderer = self.renderer().ok()?;
-            for template in FileTemplate::for_state(remote, state_files.state).ok()? {
+            for template in
+                FileTemplate::for_state(&*self.run_context.files(), state_files.state).ok()?
+            {
                 self.run_as_trial(|| drop(template.render(&renderer)));
             }
             None

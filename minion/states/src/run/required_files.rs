@@ -2,7 +2,6 @@
 //! listings are fetched for this.
 
 use super::validate::arguments_for;
-use crate::files::RemoteFiles;
 use saltern_modules::host::Source;
 use saltern_modules::{self as modules, Args, Host, find_state, preflight};
 use saltern_sls::compile::State;
@@ -38,6 +37,9 @@ pub(super) struct TreeFile {
     pub path: String,
 }
 
+/// A function that returns whether an entry of the state tree is a file and not a directory, or `None` if there is no such entry.
+pub(super) type EntryLookup<'a> = &'a dyn Fn(&TreeFile) -> io::Result<Option<bool>>;
+
 /// The files that one state needs from the masters' state tree, as far as its arguments show.
 pub(super) struct RequiredFiles<'a> {
     pub state: &'a State,
@@ -53,7 +55,7 @@ pub(super) struct RequiredFiles<'a> {
     /// Whether an argument is a Salt slot (`__slot__:…`), which gets its value only when the state
     /// runs.
     pub has_slot: bool,
-    remote: &'a RemoteFiles,
+    is_file: EntryLookup<'a>,
     /// The built-in state function, or `None` if the state is not built in.
     function: Option<&'static modules::StateFunction>,
 }
@@ -64,7 +66,7 @@ impl<'a> RequiredFiles<'a> {
     /// Fails if a directory listing cannot be fetched.
     pub(super) fn for_state(
         host: &Host,
-        remote: &'a RemoteFiles,
+        is_file: EntryLookup<'a>,
         state: &'a State,
     ) -> io::Result<Self> {
         let function = find_state(&state.full_function());
@@ -81,7 +83,7 @@ impl<'a> RequiredFiles<'a> {
         let has_slot = strings_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
         let (files, mentioned, missing) = Default::default();
         let mut required =
-            Self { state, args, files, mentioned, missing, has_slot, remote, function };
+            Self { state, args, files, mentioned, missing, has_slot, is_file, function };
 
         // Find the required files. Alternative sources that were not chosen are not even mentioned.
         let is_source_in_tree = required.choose_source(host)?;
@@ -241,11 +243,8 @@ impl<'a> RequiredFiles<'a> {
     /// needs a directory and other built-in functions need a file. A function that is not built in
     /// may use either.
     fn exists(&self, file: &TreeFile) -> io::Result<bool> {
-        let Some(revision) = self.remote.revision(&file.environment)? else { return Ok(false) };
-        let entry = revision.entry(&file.path)?;
-        Ok(entry.is_some_and(|entry| {
-            self.function.is_none() || entry.kind.is_file() != self.is_recurse()
-        }))
+        let entry = (self.is_file)(file)?;
+        Ok(entry.is_some_and(|is_file| self.function.is_none() || is_file != self.is_recurse()))
     }
 
     /// Parses a `salt://` URL into its environment and path. Returns `None` for any other text.

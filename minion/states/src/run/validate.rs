@@ -262,11 +262,8 @@ impl Engine {
 
             // One of the cached imports may be the source of these names, so forget them all.
             clean_imports.clear();
-            let host = Arc::new(OfflineHost {
-                host: templates.clone(),
-                may_run: is_read_only,
-                for_pillar: false,
-            });
+            let for_pillar = false;
+            let host = Arc::new(OfflineHost::new(templates.clone(), is_read_only, for_pillar));
 
             // Report the names only if the template really fails to render without them.
             let renderer = Renderer::new(files.clone(), host, self.renderer().ok()?.minion());

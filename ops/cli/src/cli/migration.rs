@@ -251,11 +251,10 @@ impl Printable for Assessment {
         };
 
         // List each built-in function that the tree uses, with the first location that uses it.
-        let mut text = format!(
-            "{}, rendered for {minions}\n\n{}\n",
-            plural(self.sls, "SLS file"),
-            paint(HEAD, "Built in")
-        );
+        let mut text = format!("{}, rendered for {minions}\n", plural(self.sls, "SLS file"));
+        if !self.native.is_empty() {
+            text += &format!("\n{}\n", paint(HEAD, "Built in"));
+        }
         for (function, locations) in &self.native {
             let more = if locations.len() > 1 {
                 format!(" and {} more", locations.len() - 1)

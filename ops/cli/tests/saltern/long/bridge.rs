@@ -277,6 +277,8 @@ TMP/d: {file.recurse: [source: salt://d, template: jinja]}
 old
 -- salt/d/same
 new
+-- salt/value.sls
+TMP/c: {file.managed: [contents: '{{ range(2) }}']}
 -- salt/unseen.sls
 #!py
 def run():
@@ -294,9 +296,11 @@ old";
         files,
     );
 
-    // Offline, `assess` finds a template that Salt renders differently and an unsupported state.
+    // Offline, `assess` finds a grain that only Saltern has, a template that Salt renders
+    // differently, and an unsupported state.
     let expected = [
-        "other.sls:2: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt \
+        "other.sls:3: for minion web-1, the output differs at ours: Salt has the key theirs",
+        "value.sls:1: for minion web-1, the output differs at TMP/c:file.managed:0:contents: Salt \
          has \"range(0, 2)\"",
         "Refused\n  unseen.sls:1: state 'a': the state function 'event.send'",
         "same data in 2 renderings",

@@ -3,6 +3,7 @@
 //! restrictions of shadow mode.
 
 pub mod sandbox;
+mod verdict;
 
 use sandbox::{MinionSandbox, PYTHON_TREE};
 use std::io::{BufRead, BufReader, Write};
@@ -188,7 +189,7 @@ db-1: {role: db}
 -- daemons/c.sls
 a: event.send
 b: {module.run: [publish.publish: []]}
--- daemons/_runners/x.py",
+-- daemons/_matchers/x.py",
     );
 
     // The broken requisite in `plain` is found only with grains that reach its branch.
@@ -213,7 +214,7 @@ b: {module.run: [publish.publish: []]}
     let expected = [
         "'event.send' is not supported, because it needs Salt's own daemons",
         "'publish.publish' is not available to states",
-        "custom modules in _runners are not supported",
+        "custom modules in _matchers are not supported",
     ];
     sandbox.assert_shell("saltern assess daemons", 1, &expected);
 
