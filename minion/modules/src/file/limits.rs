@@ -1,5 +1,6 @@
 //! The features of Salt's `file` module that are not built in.
 
+use super::retention::NameFormat;
 use crate::limit::{Query, other_template_engine, source_in_object_store};
 use crate::{Limit, python};
 use saltern_wire::Map;
@@ -29,6 +30,11 @@ pub(crate) const LIMITS: &[Limit] = &[
         "file.cached",
         "file.managed",
     ]),
+    Limit::check(other_time_format).of_states(&["file.retention_schedule"]),
+    // A function returns JSON, which cannot hold bytes.
+    Limit::arguments(&["binary"])
+        .of_functions(&["file.read"])
+        .never_bridged("copy the file with cp.push, or print it with the program base64"),
     Limit::arguments(&["beacon"])
         .of_states(&["file.directory", "file.managed"])
         .never_bridged("remove it, because this minion runs no beacons"),
@@ -54,6 +60,12 @@ fn path_in_object_store(query: &Query<'_>) -> Option<String> {
     let url = query.text("path").or_else(|| query.text("name"))?;
     let scheme = ["s3://", "swift://"].into_iter().find(|scheme| url.starts_with(scheme))?;
     Some(format!("a source in {scheme}"))
+}
+
+/// Returns the argument `strptime_format` if it has a directive that is not built in.
+fn other_time_format(query: &Query<'_>) -> Option<String> {
+    let format = query.text("strptime_format").filter(|text| NameFormat::parse(text).is_err())?;
+    Some(format!("the strptime_format '{format}'"))
 }
 
 /// Returns the module that the argument `sig_backend` names, if it is not built in.

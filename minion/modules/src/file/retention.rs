@@ -53,7 +53,7 @@ enum Period {
 }
 
 /// A parsed `strptime_format`.
-struct NameFormat {
+pub(super) struct NameFormat {
     regex: Regex,
     /// The directive of each capture group of `regex`.
     directives: Vec<char>,
@@ -205,7 +205,7 @@ impl Period {
 
 impl NameFormat {
     /// Parses a format of Python's `strptime`. Fails if it has a directive that is not supported.
-    fn parse(format: &str) -> Result<Self, ArgumentError> {
+    pub(super) fn parse(format: &str) -> Result<Self, ArgumentError> {
         let invalid = || {
             ArgumentError(format!(
                 "unsupported strptime_format {format:?}; use only the directives %Y, %y, %m, %b, \

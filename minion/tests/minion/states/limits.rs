@@ -31,6 +31,11 @@ const STATES: &[(&str, &str, &str)] = &[
         "the option 'a' of the deserializer 'yaml' is not built in",
     ),
     ("{file.managed: [{sig_backend: x509}]}", "{}", "the signature backend 'x509' is not built in"),
+    (
+        "{file.retention_schedule: [{retain: {most_recent: 1}}, {strptime_format: '%j'}]}",
+        "{}",
+        "the strptime_format '%j' is not built in",
+    ),
     ("{file.managed: [{beacon: true}]}", "{}", "remove it, because this minion runs no beacons"),
     ("{file.cached: [{name: 'swift://a/b'}]}", "{}", "a source in swift:// is not built in"),
     ("{archive.extracted: [{source: /a.rar}]}", "{}", "the archive format 'rar' is not built in"),
@@ -48,6 +53,7 @@ const STATES: &[(&str, &str, &str)] = &[
 
 /// Calls that reach a limit, each with the minion's pillar and a part of the refusal.
 const CALLS: &[(&str, &str, &str)] = &[
+    ("file.read /etc/hosts binary=True", "{}", "copy the file with cp.push, or print it with the"),
     ("archive.list /a.tar options=xz", "{}", "the argument 'options' of archive.list"),
     ("cp.get_template salt://a /a mako", "{}", "the template engine 'mako' is not supported"),
     ("slsutil.deserialize json 1 strict=False", "{}", "the option 'strict' of slsutil.deserialize"),

@@ -404,7 +404,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "file.read",
-        parameters: parameters!("path"),
+        parameters: parameters!("path, binary=False"),
         runner: Runner::Module,
         flags: &[Flag::StrictlyReadOnly],
     },
