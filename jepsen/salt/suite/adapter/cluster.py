@@ -39,6 +39,7 @@ TARGET_FLAGS = {
 @dataclasses.dataclass
 class Master:
     address: str
+    port: int
     socket: str
     fingerprint: str = ""
     # The directories of states and pillar, and the files that they had at the last update.
@@ -83,7 +84,7 @@ def write_minion_config(config):
     directory = directory_of(config)
     settings = programs.minion_settings(config, directory / "data")
     if master := master_of(config):
-        settings.update(master=master.address, ca_fingerprint=master.fingerprint)
+        settings.update(master=f"{master.address}:{master.port}", ca_fingerprint=master.fingerprint)
     return programs.write_config(directory / "minion.yaml", settings)
 
 
@@ -102,6 +103,7 @@ def write_master_config(config, master):
     settings = {
         "id": "m1",
         "interface": master.address,
+        "ret_port": master.port,
         "data_dir": directory / "data",
         "socket": master.socket,
         "file_roots": config["file_roots"],
@@ -185,8 +187,9 @@ def start_master(self, *_, **__):
         return True
 
     directory = directory_of(self.config)
-    new_master = Master(f"127.0.0.{len(masters) + 1}", f"{directory}/socket")
-    master = masters.setdefault(self.config["ret_port"], new_master)
+    port = self.config["ret_port"]
+    new_master = Master(f"127.0.0.{len(masters) + 1}", port, f"{directory}/socket")
+    master = masters.setdefault(port, new_master)
     trees = [self.config["file_roots"], self.config["pillar_roots"]]
     master.roots = [root for tree in trees for roots in tree.values() for root in roots]
     # A master takes a root that has become empty for a lost volume, and keeps its old files.

@@ -91,6 +91,13 @@ class Loaders:
         if programs.needs_stock_salt(function):
             return self._stock.modules[name](*args, **kwargs)
 
+        # A call from Python gets no shell by default, unlike one from the command line. A call
+        # from a template follows the same rule as one from Python.
+        if function == "cmd.run" and "python_shell" not in kwargs:
+            template = "{{ salt['cmd.run'](*positional, **named) | json }}"
+            kwargs = {"string": template, "positional": args, "named": kwargs}
+            function, args = "slsutil.renderer", []
+
         value = programs.call_locally(self.opts, self._directory, function, args, kwargs)
         if function in SINGLE_STATE_FUNCTIONS:
             return factories.StateResult(value)
