@@ -46,12 +46,8 @@ class Master:
     roots: list = dataclasses.field(default_factory=list)
     files: list = dataclasses.field(default_factory=list)
 
-    @property
-    def environment(self):
-        return {"SALTERN_SERVER": f"unix://{self.socket}"}
-
     def run(self, *words):
-        return programs.run(words, self.environment, recorded=False)
+        return programs.run(words, {"SALTERN_SERVER": f"unix://{self.socket}"}, recorded=False)
 
     def update_files(self):
         """Publishes what the test has written, instead of waiting until the master notices it."""
@@ -117,15 +113,20 @@ def write_master_config(config, master):
     return programs.write_config(directory / "master.yaml", settings)
 
 
-def prepare_command(config):
-    """Publishes new files, and returns the environment of a command with this configuration."""
-    environment = {"SALTERN_SERVER": "unix:///nonexistent"}
-    if master := master_of(config):
+def prepare_command(config, program):
+    """Publishes new files, and returns the `--config-dir` of a command with this configuration."""
+    master = master_of(config)
+    if master:
         master.update_files()
-        environment = master.environment
-    if config.get("__role") == "minion":
-        environment["SALTERN_MINION_CONFIG"] = write_minion_config(config)
-    return environment
+    if program == "salt-call":
+        return os.path.dirname(write_minion_config(config))
+    if master:
+        return os.path.dirname(master.socket)
+
+    # Some tests check a command's arguments without starting a master.
+    directory = directory_of(config)
+    programs.write_config(directory / "master.yaml", {"socket": directory / "socket"})
+    return str(directory)
 
 
 def wait_until(condition, description):
@@ -262,13 +263,12 @@ def replace_command_lines():
         program = pathlib.Path(script).stem.removeprefix("cli_").replace("_", "-")
         if not os.path.exists(f"{programs.DIRECTORY}/{program}"):
             pytest.skip(f"Saltern has no {program}")
-        self.environ.update(prepare_command(self.config))
+        config_dir = prepare_command(self.config, program)
 
         command = [f"{programs.DIRECTORY}/{program}"]
         for word in words[words.index(script) + 1 :]:
-            if word.startswith("--config-dir=") and word not in args:
-                continue
-            command.append(word)
+            is_fixtures = word.startswith("--config-dir=") and word not in args
+            command.append(f"--config-dir={config_dir}" if is_fixtures else word)
         return command
 
     def run(self, *args, **kwargs):
@@ -287,16 +287,13 @@ def write_script(_, program):
     """Writes the script that the older tests start as `python SCRIPT --config-dir=… ARGUMENT…`."""
     from tests.support.runtests import RUNTIME_VARS
 
-    config = RUNTIME_VARS.RUNTIME_CONFIGS["minion"] if program == "salt-call" else {}
-    environment = prepare_command(config)
+    config = RUNTIME_VARS.RUNTIME_CONFIGS["minion" if program == "salt-call" else "master"]
+    words = [program, f"--config-dir={prepare_command(config, program)}"]
     record.add_call([program], None, "", "", time.monotonic())
 
     script = pathlib.Path(tempfile.mkdtemp(), program)
-    script.write_text(
-        "import os, sys\n"
-        f"os.environ.update({environment!r})\n"
-        f"os.execv('{programs.DIRECTORY}/{program}', [{program!r}, *sys.argv[2:]])\n"
-    )
+    path = f"{programs.DIRECTORY}/{program}"
+    script.write_text(f"import os, sys\nos.execv({path!r}, {words!r} + sys.argv[2:])\n")
     return str(script)
 
 
@@ -320,8 +317,9 @@ class LocalClient:
         kwargs.update(kwarg or {})
 
         target = tgt if isinstance(tgt, str) else ",".join(tgt)
-        words = ["salt", "--out=json", "-t", "60", *TARGET_FLAGS[tgt_type], "--", target, fun]
-        process = programs.run(words + programs.to_words(fun, args, kwargs), prepare_command({}))
+        words = ["salt", "-c", prepare_command({}, "salt"), "--out=json", "-t", "60"]
+        words += [*TARGET_FLAGS[tgt_type], "--", target, fun, *programs.to_words(fun, args, kwargs)]
+        process = programs.run(words, {})
         return json.loads(process.stdout or "{}")
 
     def destroy(self):

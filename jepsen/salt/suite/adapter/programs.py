@@ -24,7 +24,7 @@ MINION_KEYS = """
     pillar_source_merging_strategy pillarenv saltenv state_aggregate test
 """.split()
 # The options that tests read back or that functions obey, besides those with a dot in their name.
-SALT_OPTIONS = ["cachedir", "config_test"]
+SALT_OPTIONS = ["cachedir", "cmd_blacklist_glob", "config_test", "state_max_parallel"]
 
 # These functions return a command's output, even if the command fails.
 OUTPUT_FUNCTIONS = ["cmd.run", "cmd.run_stderr", "cmd.run_stdout", "cmd.shell"]
