@@ -19,6 +19,7 @@ const ALLOWED: &[&str] = &[
     "minion/states/src/run/engine.rs",
     // Temporary files that the minion has just created.
     "minion/modules/src/file/patch.rs",
+    "minion/modules/src/http.rs",
     "minion/modules/src/pip/requirements.rs",
     "minion/modules/src/pkg/install.rs",
     "minion/modules/src/pkg/repo/keys.rs",

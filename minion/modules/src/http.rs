@@ -5,7 +5,7 @@
 use crate::host::cannot;
 use crate::limit::{Layer, Limit, Query};
 use crate::python::{self, Encoding};
-use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, Program};
+use crate::{Access, Args, ArgumentError, Function, FunctionError, FunctionResult, Host, Program};
 use saltern_wire::value::from_yaml;
 use saltern_wire::{Map, Value};
 use serde_json::json;
@@ -155,12 +155,15 @@ fn query(host: &Host, args: &Args) -> FunctionResult {
     let body_path = directory.path().join("body");
     let method = args.text("method")?.unwrap_or_else(|| "GET".into());
 
-    let curl = Program::new("curl")
+    let mut curl = Program::new("curl")
         .args(CURL_OPTIONS.split(' '))
         .args(["--max-filesize", &BODY_BYTES_MAX.to_string()])
         .args(["--dump-header", &headers_path.to_string_lossy()])
         .args(["--output", &body_path.to_string_lossy()])
         .stdin(curl_config(args, &method, &directory.path().join("request"))?);
+    if let Some(ca_bundle) = args.text("ca_bundle")? {
+        curl = curl.arg("--cacert").path_arg("", ca_bundle, Access::Open);
+    }
     let output = host.query(&curl)?;
 
     // The exit codes 126 and 127 mean that `curl` could not be started.
@@ -224,9 +227,6 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
     if let Some(username) = args.text("username")? {
         let password = args.text("password")?.unwrap_or_default();
         options.push(("user", format!("{username}:{password}")));
-    }
-    if let Some(ca_bundle) = args.text("ca_bundle")? {
-        options.push(("cacert", ca_bundle));
     }
     if !args.flag("verify_ssl", true)? {
         switches.push("insecure");

@@ -33,6 +33,7 @@ fn starts_binary(
     sample_bytes: u32,
 ) -> Result<Option<bool>, FunctionError> {
     let path = args.required_text("path")?;
+    host.check_parents(&path)?;
     if !host.is_file(&path) {
         return Ok(None);
     }
@@ -45,9 +46,12 @@ fn starts_binary(
 
 /// Returns the sorted paths of the directory `path` and of everything below it. It follows symbolic links, and enters each directory once.
 fn list_files(host: &Host, args: &Args) -> FunctionResult {
+    let directory = args.required_text("path")?;
+    host.check_parents(&directory)?;
+
     let mut paths = BTreeSet::new();
     let mut entered = BTreeSet::new();
-    let mut pending = vec![PathBuf::from(args.required_text("path")?)];
+    let mut pending = vec![PathBuf::from(directory)];
     while let Some(path) = pending.pop() {
         if host.is_dir(&path)
             && let Some(metadata) = host.metadata(&path)?
