@@ -99,16 +99,18 @@ fn set_file(host: &Host, args: &Args) -> CheckResult {
     let program = host.tool("debconf-set-selections").stdin(String::from_utf8_lossy(&answers));
     let predicted = StateResult::new("Debconf selections would have been set.", json!({}));
     CheckOutcome::may_change(predicted, move |host| {
-        // debconf quotes a line that it cannot parse, and that line may hold a password.
         let output = host.run(&program)?;
         if output.retcode == 0 {
             return Ok(StateResult::unchanged("Debconf selections were set."));
         }
-        Ok(StateResult::failure(format!(
-            "Unable to set debconf selections from file (exit code {}); test the file with \
-             `debconf-set-selections --checkonly`",
-            output.retcode
-        )))
+
+        // Report only the errors of debconf's database. The others quote a line of the file, which
+        // may hold a password.
+        let reason =
+            output.stderr.lines().find(|line| line.starts_with("debconf:")).unwrap_or(
+                "it is malformed; test the file with `debconf-set-selections --checkonly`",
+            );
+        Ok(StateResult::failure(format!("Unable to set debconf selections from file: {reason}")))
     })
 }
 

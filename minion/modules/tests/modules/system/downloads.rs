@@ -1,4 +1,5 @@
-//! Tests that every package manager is told to install nothing if only a download is requested.
+//! Tests that every package manager is told to install nothing if only a download is requested,
+//! and gets its settings from the pillar.
 
 use super::host;
 
