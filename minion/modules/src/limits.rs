@@ -16,6 +16,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::file::LIMITS,
     crate::git::LIMITS,
     crate::http::LIMITS,
+    crate::module::LIMITS,
     crate::mount::LIMITS,
     crate::mysql::LIMITS,
     crate::pip::LIMITS,

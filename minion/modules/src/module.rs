@@ -6,6 +6,7 @@
 //! old: {module.run: [{name: service.restart}, {m_name: nginx}]}
 //! ```
 
+use crate::limit::{Limit, Query};
 use crate::{
     Args, ArgumentError, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Invocation,
     StateFunction, StateResult, parameters, python,
@@ -26,6 +27,32 @@ const WAIT: StateFunction =
 
 pub(super) const STATES: &[StateFunction] =
     &[RUN, WAIT, StateFunction { name: "module.watch", ..WAIT }];
+
+/// The features of Salt's `module` states that are not built in.
+pub(super) const LIMITS: &[Limit] = &[
+    Limit::arguments(&["returner"])
+        .of_states(&["module.*"])
+        .never_bridged("read the result from the job's return"),
+    Limit::check(unused_argument).of_states(&["module.*"]),
+];
+
+/// Returns an argument of the state that would reach no function. Salt drops it too, unless its own function has more parameters than the built-in one, and we cannot tell these cases apart.
+fn unused_argument(query: &Query<'_>) -> Option<String> {
+    let keys = || query.args.keywords().keys().filter(|key| *key != "returner");
+    if keys().any(|key| key.contains('.')) {
+        let key = keys().find(|key| !key.contains('.'))?;
+        return Some(format!("the argument '{key}' beside calls in the new syntax of module.run"));
+    }
+
+    let entry = catalog::find(&query.text("name")?)?;
+    let is_used = |key: &str| {
+        key == "kwargs"
+            || entry.has_parameter(key)
+            || key.strip_prefix("m_").is_some_and(|name| entry.has_parameter(name))
+    };
+    let key = keys().find(|key| !is_used(key))?;
+    Some(format!("the argument '{key}' of {}", entry.name))
+}
 
 /// Returns the execution function calls that a `module.run` or `module.wait` state with these
 /// arguments would make. Returns an empty list if the arguments are invalid.
@@ -59,7 +86,7 @@ fn parse_new_syntax(args: &Args) -> Vec<(String, Invocation)> {
 
 /// Parses the old syntax of `module.run`, in which `name` is the function and the other arguments
 /// are its parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's
-/// own arguments. As in Salt, arguments that the function does not declare are ignored.
+/// own arguments. [`LIMITS`] refuses arguments that the function does not declare.
 fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
 

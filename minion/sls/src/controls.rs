@@ -3,7 +3,7 @@
 //! Masters and minions share this code, so that both understand a blackout in the same way.
 
 use crate::data::{Value, get, items, lookup_path, pairs, python_str, to_json};
-use saltern_wire::pillar::PillarControls;
+use saltern_wire::pillar::{CommandGlobs, PillarControls};
 
 /// The key in the pillar or the grains that puts a minion into blackout.
 pub const BLACKOUT_KEY: &str = "minion_blackout";
@@ -37,6 +37,10 @@ pub fn controls(data: &Value) -> PillarControls {
         blackout: is_set(BLACKOUT_KEY).then(whitelist),
         test: setting("test") == true,
         mine_functions: setting("mine_functions"),
+        commands: CommandGlobs {
+            blacklist: setting("cmd_blacklist_glob"),
+            whitelist: setting("cmd_whitelist_glob"),
+        },
         unsupported: UNSUPPORTED_KEYS
             .into_iter()
             .filter(|key| is_set(key))

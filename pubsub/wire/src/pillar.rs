@@ -93,8 +93,20 @@ pub struct PillarControls {
     pub test: bool,
     /// The value of `mine_functions`, or null.
     pub mine_functions: Value,
+    /// The commands that an operator may run.
+    pub commands: CommandGlobs,
     /// The keys that the pillar sets and that only Salt's minion obeys, such as `schedule`.
     pub unsupported: Vec<String>,
+}
+
+/// The settings that restrict the command lines of jobs. Each is a list of globs, or null if it is not set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CommandGlobs {
+    /// The value of `cmd_blacklist_glob`.
+    pub blacklist: Value,
+    /// The value of `cmd_whitelist_glob`.
+    pub whitelist: Value,
 }
 
 /// A digest of the cluster's pillar revisions. It tells a minion whether the

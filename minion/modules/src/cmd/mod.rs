@@ -8,7 +8,7 @@ mod states;
 
 pub(super) use states::STATES;
 
-use crate::limit::{Limit, other_template_engine, source_in_object_store};
+use crate::limit::{Limit, Query, other_template_engine, source_in_object_store};
 use crate::process::{self, Program, ProgramOutput};
 use crate::python::Encoding;
 use crate::{
@@ -23,7 +23,11 @@ use std::path::Path;
 /// The features of Salt's `cmd` module that are not built in.
 pub(super) const LIMITS: &[Limit] = &[
     Limit::check(other_template_engine).of_states(&["cmd.*"]).of_functions(&["cmd.*"]),
-    Limit::check(source_in_object_store).of_states(&["cmd.script", "cmd.wait_script"]),
+    Limit::check(source_in_object_store)
+        .of_states(&["cmd.script", "cmd.wait_script"])
+        .of_functions(&["cmd.script", "cmd.script_retcode"]),
+    Limit::check(other_template_settings).of_states(&["cmd.*"]),
+    Limit::arguments(&["retcode"]).of_states(&["cmd.script", "cmd.wait_script"]),
 ];
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -57,6 +61,19 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(json!(args.texts("cmds")?.iter().find_map(|name| host.which(name))).into())
     }),
 ];
+
+/// Returns what a `cmd` state asks of its template beyond Jinja with the pillar of the run. Such arguments arrive in `**kwargs`.
+fn other_template_settings(query: &Query<'_>) -> Option<String> {
+    let engine = query.text("template")?;
+    let is_declared = query.parameters.iter().any(|parameter| parameter.name == "template");
+    if engine != "jinja" && !is_declared {
+        return Some(format!("the template engine '{engine}'"));
+    }
+
+    let names = ["pillar", "pillar_override", "pillarenv"];
+    let name = names.into_iter().find(|name| query.text(name).is_some())?;
+    Some(format!("a template with the argument '{name}' of {}", query.function))
+}
 
 /// Returns the shell of the `cmd.*` functions, which is also the detected value of the grain
 /// `shell`. As in Salt, overriding that grain affects states but not these functions.

@@ -25,7 +25,7 @@ use saltern_pubsub::disk::SystemDisk;
 use saltern_sls::data::from_json;
 use saltern_sls::pillar::{self, BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY};
 use saltern_wire::catalog::{self, Flag};
-use saltern_wire::pillar::{PillarControls, PillarVersion};
+use saltern_wire::pillar::{CommandGlobs, PillarControls, PillarVersion};
 use saltern_wire::{Map, Value};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -47,6 +47,9 @@ struct StoredBlackout {
     valid_for: Option<PillarVersion>,
     /// The functions that the blackout allows, or `None` if there is no blackout.
     whitelist: Option<Vec<String>>,
+    /// The restrictions on commands in the same pillar.
+    #[serde(default)]
+    commands: CommandGlobs,
 }
 
 impl StoredBlackout {
@@ -116,6 +119,22 @@ pub async fn current_controls(
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
     thread.spawn(work).map_err(failed)?;
     receiver.await.map_err(failed)?
+}
+
+/// Returns the restrictions on commands in the minion's pillar.
+///
+/// A pillar from the masters is not fetched. For a job, [`blackout_refusal`] has already brought the stored answer up to date.
+pub(super) async fn command_globs(
+    context: &Context,
+    settings: &StateSettings,
+    location: &RunLocation,
+) -> CommandGlobs {
+    if (location.masters.is_none() || settings.local)
+        && let Ok(Some(controls)) = current_controls(context, settings, location).await
+    {
+        return controls.commands;
+    }
+    StoredBlackout::load(location).commands
 }
 
 impl RunContext {
@@ -249,11 +268,13 @@ impl RunContext {
     /// Writes what `controls` say about a blackout to the data directory, unless it is there already.
     fn store_blackout(&self, controls: &PillarControls) {
         let stored = StoredBlackout::load(&self.location);
-        let still_valid = stored.valid_for.filter(|_| stored.whitelist == controls.blackout);
+        let is_same = stored.whitelist == controls.blackout && stored.commands == controls.commands;
+        let still_valid = stored.valid_for.filter(|_| is_same);
         let valid_for = validity(&self.templates.context, &self.settings, &self.location);
         let current = StoredBlackout {
             valid_for: valid_for.or(still_valid),
             whitelist: controls.blackout.clone(),
+            commands: controls.commands.clone(),
         };
         if current == stored {
             return;

@@ -18,6 +18,7 @@ mod aggregate;
 mod apply;
 mod assess;
 mod bridge;
+mod command_globs;
 mod condition;
 mod controls;
 mod disabled;
@@ -74,6 +75,9 @@ pub async fn run(
     let mut refusal = policy::shadow_refusal(&settings.salt, &call);
     if refusal.is_none() && context.job.is_some() {
         refusal = blackout_refusal(&context, &settings, &location, &call).await;
+    }
+    if refusal.is_none() {
+        refusal = command_globs::refusal(&context, &settings, &location, &call).await;
     }
     if let Some(reason) = refusal {
         let duration_ms = 0;

@@ -16,6 +16,29 @@ const STATES: &[(&str, &str, &str)] = &[
     ("docker_network.absent", "{docker.url: 'tcp://a'}", "a docker.url that is not a Unix socket"),
     ("docker_network.absent", "{docker.version: 1.41}", "a fixed API version in docker.version"),
     (
+        "{module.run: [{name: group.add}, {m_name: a}, {root: /mnt}]}",
+        "{}",
+        "the argument 'root' of group.add is not built in",
+    ),
+    (
+        "{module.run: [{test.ping: []}, {a: b}]}",
+        "{}",
+        "the argument 'a' beside calls in the new syntax",
+    ),
+    (
+        "{module.run: [{name: test.ping}, {returner: a}]}",
+        "{}",
+        "the argument 'returner' of module.run",
+    ),
+    (
+        "{cmd.run: [{template: jinja}, {pillarenv: a}]}",
+        "{}",
+        "a template with the argument 'pillarenv'",
+    ),
+    ("{cmd.run: [{template: mako}]}", "{}", "the template engine 'mako'"),
+    ("{cron.file: [{backup: minion}]}", "{}", "the argument 'backup' of cron.file"),
+    ("{environ.setenv: [{value: a}, {update_minion: true}]}", "{}", "into /etc/environment"),
+    (
         "{file.managed: [{source: 's3://bucket/x'}]}",
         "{}",
         "a source in s3:// is not built in; set `salt_bridge: true`",
@@ -150,4 +173,18 @@ fn shadow_mode_passes_no_call_of_a_built_in_function_to_salt() {
 
     let refusal = "the serializer 'toml' is not supported; call the function without it";
     sandbox.assert_fails("slsutil.serialize toml 1", 1, &[refusal]);
+}
+
+#[test]
+fn the_command_lists_in_the_pillar_and_the_configuration_restrict_direct_calls() {
+    let sandbox = sandbox("{cmd.run: [{name: id}]}", "cmd_blacklist_glob: ['i*']");
+    for call in ["cmd.run id", "state.single cmd.run id", "cmd.run pwd template=jinja"] {
+        sandbox.assert_fails(call, 1, &["is not permitted; check the minion's cmd_blacklist_glob"]);
+    }
+    sandbox.call("cmd.run pwd");
+    sandbox.call("state.apply a");
+
+    configure(&sandbox, "salt_options: {cmd_whitelist_glob: [uname]}");
+    sandbox.assert_fails("cmd.run pwd", 1, &["is not permitted"]);
+    sandbox.call("cmd.run uname");
 }
