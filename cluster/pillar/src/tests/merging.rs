@@ -74,3 +74,19 @@ async fn a_source_that_fails_fails_the_pillar_and_its_output_is_only_for_admins(
         "ext_pillar 1 (cmd_json): run `saltern pillar show web-1` to see the error"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_command_gets_no_shell_if_python_shell_is_zero() {
+    let config = PillarConfig { host_access: true, ..PillarConfig::default() };
+    let fixture = Fixture::with_config(config).await;
+    fixture.push_app("app: {{ salt['cmd.run']('echo a; echo b', python_shell=0) | json }}").await;
+
+    let revisions = fixture.pillars.current_revisions().await.unwrap();
+    let request = RenderRequest::plain(&fixture.minion, &revisions);
+    let rendering =
+        Rendering::prepare(&fixture.pillars.master, request, RenderPermit::new(None)).unwrap();
+    let render = move || rendering.render(None).map(|merged| unpack_to_json(merged.data));
+    let pillar = tokio::task::spawn_blocking(render).await.unwrap().unwrap();
+
+    assert_eq!(pillar["app"], "a; echo b");
+}
