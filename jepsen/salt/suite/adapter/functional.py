@@ -92,8 +92,10 @@ class Loaders:
             return self._stock.modules[name](*args, **kwargs)
 
         # A call from Python gets no shell by default, unlike one from the command line. A call
-        # from a template follows the same rule as one from Python.
-        if function == "cmd.run" and "python_shell" not in kwargs:
+        # from a template follows the same rule as one from Python. Tests pass `__pub_jid` to
+        # imitate the command line.
+        is_job = kwargs.pop("__pub_jid", None) is not None
+        if function == "cmd.run" and not is_job and "python_shell" not in kwargs:
             template = "{{ salt['cmd.run'](*positional, **named) | json }}"
             kwargs = {"string": template, "positional": args, "named": kwargs}
             function, args = "slsutil.renderer", []
