@@ -10,12 +10,13 @@ const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
 
 /// The files that may open paths directly, because no job chooses those paths.
 const ALLOWED: &[&str] = &[
-    // Fixed paths in /proc, /sys and /etc.
+    // Fixed paths in /dev, /proc, /sys and /etc.
     "minion/modules/src/grains/hardware.rs",
     "minion/modules/src/grains/probe.rs",
     "minion/modules/src/grains/system.rs",
     "minion/modules/src/grains/virtualization.rs",
     "minion/modules/src/status.rs",
+    "minion/modules/src/test/mod.rs",
     "minion/states/src/run/engine.rs",
     // Temporary files that the minion has just created.
     "minion/modules/src/file/patch.rs",
@@ -25,6 +26,7 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/pkg/repo/keys.rs",
     "minion/modules/src/webutil.rs",
     // The minion's data directory and its state tree.
+    "minion/modules/src/data.rs",
     "minion/states/src/run/lock.rs",
     "minion/states/src/run/plan/applied.rs",
     "minion/states/src/run/plan/digest.rs",
