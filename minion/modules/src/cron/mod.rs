@@ -282,7 +282,11 @@ fn set_job(host: &Host, table: &mut Crontab, args: &Args) -> Result<EditOutcome,
     let edited = match old {
         None => EditOutcome::New,
         Some(old) if old.is_same_as(&job) => EditOutcome::Present,
-        Some(_) => EditOutcome::Updated,
+        Some(old) => {
+            // A copy of the old job would keep running beside the updated one.
+            table.jobs.retain(|other| *other != old);
+            EditOutcome::Updated
+        }
     };
     table.jobs.push(job);
     Ok(edited)

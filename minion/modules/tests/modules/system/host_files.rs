@@ -220,3 +220,19 @@ fn a_failed_change_of_an_account_returns_false_and_fails_the_job() {
     let hash = host.call("shadow.gen_password secret salt md5");
     assert_eq!(hash, host.sh("openssl passwd -1 -salt salt secret"));
 }
+
+#[test]
+fn copies_of_a_cron_job_are_merged_and_a_file_replaces_the_crontab() {
+    let host = host_with_user(
+        r#"echo "case \"\$*\" in *-l) cat $PWD/tab;; *) cat >$PWD/tab;; esac" >usr/bin/crontab
+        chmod +x usr/bin/crontab; echo '@daily b' >srv/tab
+        echo '# Lines below here are managed by Salt, do not edit' >tab
+        printf '0 * * * * a\n0 * * * * a\n' >>tab"#,
+    );
+
+    host.assert_converges("cron.present", json!({"name": "a", "user": "me", "minute": 0}));
+    assert_eq!(host.sh("tail -n +2 tab"), "# SALT_CRON_IDENTIFIER:a\n0 * * * * a");
+
+    host.assert_converges("cron.file", json!({"name": "salt://tab", "user": "me"}));
+    assert_eq!(host.sh("cat tab"), "@daily b");
+}
