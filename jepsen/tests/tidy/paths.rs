@@ -14,7 +14,6 @@ const ALLOWED: &[&str] = &[
     "minion/modules/src/grains/hardware.rs",
     "minion/modules/src/grains/probe.rs",
     "minion/modules/src/grains/system.rs",
-    "minion/modules/src/grains/virtualization.rs",
     "minion/modules/src/status.rs",
     "minion/modules/src/test/mod.rs",
     "minion/states/src/run/engine.rs",

@@ -10,6 +10,7 @@
 //!   facts        a digest of the grains last reported to the masters, and the ordinal used
 //!   mine         the counter of mine reports, and the names that were reported
 //!   grains       the grains set by `grains.setval`
+//!   platform     the cached output of systemd's programs, from which `salt-call` derives grains
 //!   journal      every job that the minion accepted (see `journal`)
 //!   outbox/JID   every job outcome that is not committed yet (see `outbox`)
 //!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)

@@ -80,7 +80,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
 
     let grains = Arc::new(grains::merge_layers(
         &id,
-        &grains::facts_with_tree(&dir),
+        &grains::facts_for_call(&dir),
         &config.grains,
         &stored_grains,
     ));

@@ -9,7 +9,7 @@
 //! every change of a grain is written to the cluster's replicated state. The facts are collected
 //! when the agent starts and on `saltutil.refresh_grains`, never while it is idle.
 
-use super::probe::Probe;
+use super::platform::Platform;
 use super::{addresses, distribution, hardware, system, virtualization};
 use crate::dir::MinionDataDir;
 use saltern_wire::limits::FACTS_BYTES_MAX;
@@ -64,10 +64,11 @@ pub fn digest(grains: &Map) -> [u8; 32] {
 /// Blocks for a few milliseconds. It takes longer on a host that has LVM, or whose name is not in
 /// `/etc/hosts` and has to be resolved.
 pub fn host_facts() -> Map {
-    // These programs run while the files are read.
-    let detector = Probe::start("systemd-detect-virt", &[]);
-    let systemctl = Probe::start("systemctl", &["--version"]);
+    collect(&Platform::detect())
+}
 
+/// Collects the facts about this host, with the answers of systemd's programs in `platform`.
+fn collect(platform: &Platform) -> Map {
     let mut facts = Map::new();
     let uname = rustix::system::uname();
     for (name, field) in [
@@ -83,8 +84,8 @@ pub fn host_facts() -> Map {
     distribution::add(&mut facts, &uname.machine().to_string_lossy());
     hardware::add(&mut facts);
     addresses::add(&mut facts);
-    system::add(&mut facts, &systemctl.output());
-    virtualization::add(&mut facts, &detector.output());
+    system::add(&mut facts, &platform.systemd);
+    virtualization::add(&mut facts, &platform.virtualization);
     facts.sort_keys();
     facts
 }
@@ -96,7 +97,17 @@ pub const CUSTOM_GRAINS_FILE: &str = "grains-of-tree";
 /// Collects the facts about this host, and overrides them with the stored custom grains from the
 /// state tree's `_grains` modules. `dir` is the minion's data directory.
 pub fn facts_with_tree(dir: &MinionDataDir) -> Map {
-    host_facts().into_iter().chain(dir.load_map(CUSTOM_GRAINS_FILE).unwrap_or_default()).collect()
+    with_custom_grains(host_facts(), dir)
+}
+
+/// Returns the same facts as [`facts_with_tree`], for a process that makes only one call. It is faster, because it caches the answers of systemd's programs in `dir` until the next boot.
+pub fn facts_for_call(dir: &MinionDataDir) -> Map {
+    with_custom_grains(collect(&Platform::cached(dir)), dir)
+}
+
+fn with_custom_grains(mut facts: Map, dir: &MinionDataDir) -> Map {
+    facts.extend(dir.load_map(CUSTOM_GRAINS_FILE).unwrap_or_default());
+    facts
 }
 
 /// Returns the host name that the kernel reports.

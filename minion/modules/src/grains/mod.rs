@@ -7,6 +7,7 @@ mod edit;
 mod facts;
 mod hardware;
 mod lookup;
+mod platform;
 mod probe;
 mod states;
 mod system;
@@ -15,8 +16,8 @@ mod virtualization;
 pub use differences::{DIFFERING_GRAINS, DifferingGrain};
 pub use edit::{Edit, is_setter};
 pub use facts::{
-    CUSTOM_GRAINS_FILE, RESERVED_GRAINS, digest, facts_with_tree, host_facts, hostname,
-    merge_layers, reported, too_large,
+    CUSTOM_GRAINS_FILE, RESERVED_GRAINS, digest, facts_for_call, facts_with_tree, host_facts,
+    hostname, merge_layers, reported, too_large,
 };
 pub(crate) use lookup::lookup;
 pub(crate) use states::STATES;

@@ -5,6 +5,7 @@
 
 use crate::process::PATH;
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
@@ -82,6 +83,22 @@ pub(super) fn names_in(dir: &str) -> Vec<String> {
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names
+}
+
+/// Returns the device and the inode of `path`, or `None` if they cannot be read.
+pub(super) fn file_identity(path: &str) -> Option<(u64, u64)> {
+    std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
+}
+
+/// Returns a text that changes whenever the file `path` is modified or replaced, or `None` if the file does not exist.
+pub(super) fn version_of_file(path: &Path) -> Option<String> {
+    let found = std::fs::metadata(path).ok()?;
+    Some(format!("{} {}.{:09}", found.ino(), found.ctime(), found.ctime_nsec()))
+}
+
+/// Returns the target of the symbolic link `path`, or `None` if it cannot be read.
+pub(super) fn link_target(path: &str) -> Option<String> {
+    Some(std::fs::read_link(path).ok()?.to_string_lossy().into_owned())
 }
 
 pub(super) fn exists(path: &str) -> bool {

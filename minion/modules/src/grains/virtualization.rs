@@ -6,10 +6,9 @@
 
 use super::facts::insert;
 use super::hardware::pci_attribute;
-use super::probe::{exists, names_in, read, read_or_empty, which};
+use super::probe::{exists, file_identity, names_in, read, read_or_empty, which};
 use saltern_wire::Map;
 use serde_json::json;
-use std::os::unix::fs::MetadataExt;
 
 /// The names of the bits of `/sys/hypervisor/properties/features`, from the lowest. An unused bit
 /// has an empty name.
@@ -144,8 +143,7 @@ fn from_pci_devices() -> Option<Verdict<'static>> {
 
 /// Returns whether this process has another root directory than process 1.
 fn is_chroot() -> bool {
-    let identity = |path: &str| std::fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    matches!((identity("/"), identity("/proc/1/root/.")), (Ok(own), Ok(first)) if own != first)
+    file_identity("/").zip(file_identity("/proc/1/root/.")).is_some_and(|(own, first)| own != first)
 }
 
 fn from_openvz() -> Option<Verdict<'static>> {

@@ -84,3 +84,26 @@ rack: grains.exists
 "#;
     StateSandbox::new(&[("salt/a.sls", sls)]).call("state.apply a");
 }
+
+#[test]
+fn a_call_uses_the_cached_version_of_systemd_only_while_the_cache_is_valid() {
+    let sandbox = StateSandbox::new(&[]);
+    sandbox.call("grains.setval role web");
+    let version = || sandbox.call("grains.get systemd:version");
+    let installed = version();
+    if installed == "" {
+        return eprintln!("skipped: systemd is not installed");
+    }
+
+    let mut cache: serde_json::Value = sandbox.read("data/platform").parse().expect("JSON");
+    cache["systemd"] = json!("systemd 1\n+PAM");
+    sandbox.write("data/platform", &cache.to_string());
+    assert_eq!(version(), "1");
+
+    cache["key"][0] = json!("another boot");
+    sandbox.write("data/platform", &cache.to_string());
+    assert_eq!(version(), installed);
+
+    sandbox.write("data/platform", "damaged");
+    assert_eq!(version(), installed);
+}
