@@ -131,6 +131,7 @@ fn changed_option(query: &Query<'_>) -> Option<String> {
         ("http_connect_timeout", "20"),
         ("http_max_body", "107374182400"),
         ("http_request_timeout", "3600"),
+        ("verify_ssl", "True"),
     ];
     let (name, _) = defaults.into_iter().find(|(name, default)| {
         let value = (query.lookup)(Layer::Config, name);

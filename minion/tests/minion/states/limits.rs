@@ -118,6 +118,17 @@ fn a_job_that_reaches_a_limit_fails() {
 }
 
 #[test]
+fn http_query_refuses_the_options_that_would_change_its_request() {
+    for (option, value) in [("verify_ssl", "false"), ("http_request_timeout", "5")] {
+        let sandbox = sandbox("test.nop", "{}");
+        configure(&sandbox, &format!("salt_options: {{{option}: {value}}}"));
+
+        let refusal = format!("http.query with the option '{option}' from the configuration");
+        sandbox.assert_fails("http.query http://127.0.0.1:1/", 1, &[refusal.as_str()]);
+    }
+}
+
+#[test]
 fn a_system_without_a_package_provider_is_refused_in_states_templates_and_jobs() {
     let sandbox = sandbox("pkg.installed", "{}");
     sandbox.write("salt/b.sls", "{{ salt['pkg.version_cmp']('1', '2') }}");
