@@ -15,6 +15,16 @@ RUN_OUTCOMES = ["pass", "wording", "missing", "difference", "unexplained"]
 # An excluded test is not run, but it stays in the denominator.
 JUDGED_OUTCOMES = [*RUN_OUTCOMES, "excluded"]
 
+# The messages with which Saltern refuses a function, an argument or a flag. Many tests would pass
+# after one, because they expect any error or check only that something has not happened.
+REFUSAL = re.compile(
+    "is not (built in|available|supported)|does not support|invalid function name"
+    "|(unknown|unexpected) argument"
+)
+# The tests that ask for something which Salt refuses too.
+TESTS_OF_REFUSALS = """
+""".split()
+
 # Each area has a pattern for the path of a test's file. The first pattern that matches applies.
 AREAS = {
     "Requisites": "/requisites/",
@@ -85,9 +95,16 @@ def failure_of(record, stock=False):
         return ",".join(f"{line}:{error}".removesuffix(":AssertionError") for line, error in places)
     if record["skipped"] is not None:
         return "skipped"
+    if stock:
+        return ""
+
     # Otherwise a test that only runs stock Salt's Python code would count for Saltern.
-    if not stock and not any(call["phase"] == "call" for call in record["calls"]):
+    outputs = [call["output"] for call in record["calls"] if call["phase"] == "call"]
+    if not outputs:
         return "no program called"
+    expects_refusal = record["test"].rpartition("::")[2] in TESTS_OF_REFUSALS
+    if not expects_refusal and any(map(REFUSAL.search, outputs)):
+        return "refused"
     return ""
 
 

@@ -67,6 +67,8 @@ def call_locally(opts, directory, function, args, kwargs):
     config = write_config(f"{directory}/minion.yaml", minion_settings(opts, f"{directory}/data"))
     words = ["salt-call", "--local", "--out=json", "--retcode-passthrough", "--", function]
     process = run(words + to_words(function, args, kwargs), {"SALTERN_MINION_CONFIG": config})
+    if not process.stdout and not process.stderr:
+        raise RuntimeError(f"salt-call printed nothing, and exited with {process.returncode}")
     value = json.loads(process.stdout)["local"] if process.stdout else process.stderr
 
     is_output = function in OUTPUT_FUNCTIONS and not re.match("Passed invalid|ERROR", str(value))

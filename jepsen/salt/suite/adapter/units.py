@@ -126,10 +126,10 @@ def replace_file_functions(monkeypatch, directory):
         return path.read_text().splitlines(keepends=any(line.endswith("\n") for line in lines))
 
     monkeypatch.setattr(salt.modules.file, "_set_line", set_line)
-    for function in programs.built_in_functions():
-        module, _, name = function.partition(".")
-        if module == "file":
-            monkeypatch.setattr(salt.modules.file, name, replacement(function), raising=False)
+    # The functions that Saltern lacks are replaced too, so that stock Salt runs no part of a test.
+    for name, value in list(vars(salt.modules.file).items()):
+        if inspect.isfunction(value) and not name.startswith("_"):
+            monkeypatch.setattr(salt.modules.file, name, replacement(f"file.{name.rstrip('_')}"))
 
 
 def use_real_crontab(monkeypatch, test_class):
