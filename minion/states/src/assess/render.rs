@@ -13,12 +13,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-/// The state arguments that behave differently than in Salt, each with the message of its finding.
-const DIFFERING_ARGUMENTS: [(&str, &str); 2] = [
-    ("parallel", "parallel is ignored: states run one after the other"),
-    ("aggregate", "aggregate combines only consecutive pkg.installed states"),
-];
-
 /// A minion with its rendered pillar, and the names of the SLS that were rendered for it.
 pub(super) struct RenderedMinion {
     pub minion: Minion,
@@ -309,10 +303,9 @@ fn assess_state(
     for error in &errors {
         findings.add_error(Refused, STATE_TREE, error);
     }
-    for (_, message) in
-        DIFFERING_ARGUMENTS.iter().filter(|(argument, _)| state.flag(argument) == Some(true))
-    {
-        findings.add(Differs, STATE_TREE, &state.location, *message);
+    if state.flag("aggregate") == Some(true) {
+        let message = "aggregate combines only consecutive pkg.installed states";
+        findings.add(Differs, STATE_TREE, &state.location, message);
     }
 
     let templates = FileTemplate::for_state(&*input.files, state)?;

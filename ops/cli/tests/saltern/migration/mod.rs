@@ -178,7 +178,7 @@ fn assess_lists_every_finding_and_ends_with_a_verdict() {
 -- plain/top.sls
 base: {'*': [a]}
 -- plain/a.sls
-a: {test.nop: [parallel: true]}
+a: {test.nop: [aggregate: true]}
 {% if grains.role is defined %}
 b: {test.nop: [require: [test: absent]]}
 {% endif %}
@@ -196,7 +196,7 @@ b: {module.run: [publish.publish: []]}
     sandbox.assert_shell(
         "saltern assess plain",
         0,
-        &["a.sls:1: parallel", "You can switch: everything is built in."],
+        &["a.sls:1: aggregate", "You can switch: everything is built in."],
     );
     sandbox.assert_shell(
         "saltern assess plain --grains grains.yaml",
