@@ -30,6 +30,7 @@ use saltern_wire::pillar::PillarVersion;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -124,6 +125,10 @@ pub(super) struct TemplateHost {
 /// The calls made by templates that may have changed the host. A run with `test=True` reports them.
 #[derive(Default)]
 pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
+
+/// The functions that templates looked for in vain while the bridge was disabled. Salt may have them, so the run warns about each.
+#[derive(Default)]
+pub(super) struct MissingFunctions(pub RefCell<BTreeSet<String>>);
 
 impl Engine {
     /// Creates a masterless engine for this machine. Its runs take their lock in `data_dir`.
@@ -547,9 +552,21 @@ impl TemplateHost {
 
 impl saltern_sls::Host for TemplateHost {
     fn has_function(&self, function: &str) -> bool {
-        self.is_built_in(function)
-            || RunContext::current_if_bridged()
-                .is_some_and(|run_context| run_context.salt_has_function(function))
+        if self.is_built_in(function) {
+            return true;
+        }
+        if let Some(run_context) = RunContext::current_if_bridged() {
+            return run_context.salt_has_function(function);
+        }
+
+        // A template cannot test for a filter in this way, so a missing filter is always an error.
+        if catalog::find(function).is_none()
+            && !function.starts_with("__filter__.")
+            && let Some(host) = HOST.with_borrow(Weak::upgrade)
+        {
+            host.run_data::<MissingFunctions>().0.borrow_mut().insert(function.into());
+        }
+        false
     }
 
     fn render(

@@ -1,6 +1,6 @@
 //! Tests that jobs and templates have the same execution functions, with the same results.
 
-use super::command::StateSandbox;
+use super::command::{StateSandbox, column};
 use serde_json::json;
 
 fn sandbox() -> StateSandbox {
@@ -46,6 +46,18 @@ fn the_functions_of_templates_report_invalid_arguments() {
     ] {
         sandbox.assert_fails(call, 1, &[message]);
     }
+}
+
+#[test]
+fn a_run_warns_if_a_template_tests_for_a_function_that_is_not_built_in() {
+    let sandbox = sandbox();
+    let sls = "a: test.nop\n{% if 'test.ping' in salt %}b: test.nop{% endif %}\n\
+               {% if 'lvm.version' in salt %}c: test.nop{% endif %}";
+    sandbox.write("salt/a.sls", sls);
+
+    let warning = "A template of this run looked for the function 'lvm.version', which is not \
+                   built in; if Salt has it, set `salt_bridge: true` to get Salt's result";
+    assert_eq!(column(&sandbox.call("state.apply a"), "warnings"), json!([[warning], null]));
 }
 
 #[test]
