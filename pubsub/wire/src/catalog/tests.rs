@@ -174,12 +174,12 @@ fn the_options_of_a_minion_need_the_grant_for_any_command() {
 }
 
 #[test]
-fn functions_that_test_pillar_values_against_a_pattern_reveal_secrets() {
+fn these_functions_reveal_secrets() {
     let expected = "
-        match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre
-        match.search_by pillar.filter_by
+        http.query match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre
+        match.search_by pillar.filter_by test.get_opts
     ";
-    assert!(with_flag(Flag::RevealsSecrets).is_superset(&names(expected)));
+    assert_eq!(with_flag(Flag::RevealsSecrets), names(expected));
 }
 
 #[test]
