@@ -98,12 +98,14 @@ impl Pillars {
         self.master.config.digest()
     }
 
-    /// Returns a digest of the current pillar revisions, without rendering anything. Returns `None`
-    /// if there are neither pillar files nor external sources, so that every pillar is empty.
+    /// Returns a digest of the current pillar revisions and node groups, without rendering anything.
+    /// Returns `None` if there are neither pillar files nor external sources, so that every pillar is
+    /// empty.
     pub fn version(&self) -> Option<PillarVersion> {
-        let revisions = self.master.tables().revisions().pillar;
-        let has_pillar = !revisions.is_empty() || !self.master.config.external.is_empty();
-        has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&revisions).unwrap_or_default()))
+        let revisions = self.master.tables().revisions();
+        let has_pillar = !revisions.pillar.is_empty() || !self.master.config.external.is_empty();
+        let inputs = (&revisions.pillar, &revisions.nodegroups);
+        has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&inputs).unwrap_or_default()))
     }
 
     /// Checks the syntax of a state or pillar SLS file, blocking until a worker has parsed it.

@@ -557,10 +557,7 @@ impl AgentCore {
                 let settled = self.delivery.handle_invalid(&flight, reason);
                 self.settle(settled);
             }
-            CallPurpose::Facts(digest) => {
-                self.facts.handle_invalid(digest, reason);
-                self.mine_awaits_grains = false;
-            }
+            CallPurpose::Facts(digest) => self.facts.handle_invalid(digest, reason),
             CallPurpose::Mine(stamps) => self.mine.handle_invalid(&stamps, reason),
             CallPurpose::Relayed(relayed) => relayed.answer(Err(reason.to_owned())),
         }

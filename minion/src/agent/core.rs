@@ -643,7 +643,8 @@ impl AgentCore {
 
     /// Returns the time of the next periodic mine update, or `None` if none can start now.
     fn next_mine_update(&self) -> Option<Duration> {
-        self.mine_due.filter(|_| self.is_accepted() && !self.mine_awaits_grains)
+        let awaits_grains = self.mine_awaits_grains && !self.facts.was_refused();
+        self.mine_due.filter(|_| self.is_accepted() && !awaits_grains)
     }
 
     /// Returns the running jobs whose function is in the `state` module.

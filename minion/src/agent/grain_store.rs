@@ -93,6 +93,11 @@ impl GrainStore {
         self.reported.digest
     }
 
+    /// Returns whether the current grains were rejected permanently, or are too large to report.
+    pub(super) fn was_refused(&self) -> bool {
+        self.refused == Some(self.digest)
+    }
+
     /// Arranges for the grains to be reported again, because the cluster was restored or recovered
     /// (which changes its generation) and earlier reports may be lost.
     pub(super) fn handle_generation(&mut self) {

@@ -3,6 +3,7 @@
 mod agent;
 mod batch;
 mod binary;
+mod blackout;
 mod common;
 mod disk;
 mod faulty_masters;

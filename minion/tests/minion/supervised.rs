@@ -44,7 +44,7 @@ fn open_data_dir(root: &Path) -> MinionDataDir {
 
 /// Starts a minion that runs each job in a real child process (a supervisor), and waits until it is
 /// ready for jobs.
-async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle {
+pub async fn start_minion(cluster: &FakeCluster, config: Config) -> AgentHandle {
     let executor: Arc<dyn Executor> =
         Arc::new(SupervisedExecutor::new(PROGRAM, open_data_dir(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");

@@ -1,6 +1,7 @@
 //! Tests of when a pillar is rendered again and when it comes from the cache.
 
 use super::*;
+use saltern_store::command::SettingsCommand;
 
 #[tokio::test(start_paused = true)]
 async fn a_push_of_unused_files_keeps_the_cached_pillar() {
@@ -86,4 +87,21 @@ async fn the_parts_of_one_request_come_from_one_rendering() {
 
     assert_eq!(later.bytes, first.bytes[5..]);
     assert_eq!(fixture.pillars.renderings(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_a_node_group_changes_the_pillar_and_its_version() {
+    let fixture = Fixture::start().await;
+    fixture.push("base", &[("top.sls", "base: {'N@web': [app]}"), ("app.sls", "port: 80")]).await;
+
+    let mut versions = Vec::new();
+    for (member, pillar) in [("web-1", json!({"port": 80})), ("web-2", json!({}))] {
+        let value = json!({"web": [member]});
+        let set = SettingsCommand::Set { name: "nodegroups".into(), value };
+        fixture.apply(Command::Settings(set)).await;
+
+        assert_eq!(fixture.pillar().await.unwrap(), pillar);
+        versions.push(fixture.pillars.version());
+    }
+    assert_ne!(versions[0], versions[1]);
 }

@@ -230,7 +230,7 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
             "touch in-$id; until test $(ls -d in-* | wc -l) = {MANY_MINIONS}; do sleep .3; done"
         ),
     )?;
-    lab.run("salt '*' test.ping && salt '*' saltutil.refresh_pillar")?;
+    lab.run("salt '*' test.ping && salt '*' pillar.ls")?;
 
     // The source prints its process id, so equal results mean that it ran only once. Repeating a
     // request must not render again.

@@ -11,9 +11,9 @@
 //!                                └──▶ other version: a master decides
 //! ```
 //!
-//! **Invariants.** A job that needs a master's answer and gets none does not run. A stored blackout
-//! ends only when a pillar without it has been rendered. Local calls are not jobs, and are never
-//! refused.
+//! **Invariants.** A job that needs a master's answer and gets none does not run, unless the cluster
+//! had no pillar when the job was submitted. A stored blackout ends only when a pillar without it has
+//! been rendered. Local calls are not jobs, and are never refused.
 
 use super::STACK_BYTES;
 use super::engine::{Engine, RunContext, RunLocation, failed};
@@ -75,13 +75,11 @@ pub async fn blackout_refusal(
         return Some(reason);
     }
 
-    // A state run fetches its pillar anyway, and checks that one.
     let stored = StoredBlackout::load(location);
     let stored_refusal = refusal(stored.whitelist.as_deref(), "pillar", function);
     let has_pillar = location.pillar_version.is_some() || settings.local;
-    let needs_current_answer = has_pillar
-        && !policy::is_allowed_in_shadow(call)
-        && !catalog::has(function, Flag::ReturnsStates);
+    let needs_current_answer =
+        has_pillar && !policy::is_allowed_in_shadow(call) && !is_checked_by_its_run(function);
     if !needs_current_answer && stored_refusal.is_none() {
         return None;
     }
@@ -95,6 +93,16 @@ pub async fn blackout_refusal(
         Ok(None) => stored_refusal,
         Err(error) => stored_refusal.or_else(|| Some(unknown_controls(function, &error))),
     }
+}
+
+/// Returns whether `function` needs no current controls before it starts, because its state run
+/// fetches the pillar anyway and checks that one.
+///
+/// `state.single` needs the current restrictions on commands, and `state.request` stores its request
+/// even if the run is refused.
+fn is_checked_by_its_run(function: &str) -> bool {
+    catalog::has(function, Flag::ReturnsStates)
+        && !matches!(function, "state.single" | "state.request")
 }
 
 /// Returns the controls in the minion's current pillar, or `None` if that pillar does not render.
@@ -163,8 +171,9 @@ impl RunContext {
     ) -> Result<Result<PillarControls, String>, FunctionError> {
         let function = format!("state.{verb}");
         let is_approved_earlier = matches!(verb, "apply_plan" | "deploy");
+        let names_pillar = self.location.pillar_version.is_some();
         let is_delayed = is_approved_earlier
-            || (has_queued && verb != "plan")
+            || (has_queued && verb != "plan" && names_pillar)
             || self.location.pillar_version == Some(PillarVersion::UNKNOWN);
 
         // The pillar of the run does not decide if it may be old, or if the caller has shaped it.
@@ -177,6 +186,10 @@ impl RunContext {
         let current = match needs_current.then(|| self.current_controls()) {
             None => None,
             Some(Ok(Some(controls))) => Some(controls),
+            // The cluster had no pillar when the job was submitted, so an outage must not stop it.
+            Some(Err(_)) if self.templates.context.job.is_some() && !names_pillar => {
+                Some(PillarControls::default())
+            }
             Some(Err(error)) => return Ok(Err(unknown_controls(&function, &error))),
             // Some pillars render only with the arguments of a run. Any other failure could hide a
             // freeze that is newer than the plan or the deployment.
@@ -299,7 +312,8 @@ fn validity(
     location: &RunLocation,
 ) -> Option<PillarVersion> {
     let version = location.pillar_version.filter(|version| *version != PillarVersion::UNKNOWN)?;
-    let inputs = json!([version, *context.grains, settings.options.get("pillarenv")]);
+    let grains = saltern_modules::grains::reported(&context.grains);
+    let inputs = json!([version, grains, settings.options.get("pillarenv")]);
     (!settings.local).then(|| PillarVersion::of(inputs.to_string().as_bytes()))
 }
 

@@ -25,6 +25,7 @@ use saltern_wire::job::{Job, Outcome, ReturnVerdict};
 use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, RETURN_WINDOW_BYTES};
 use saltern_wire::master::{Certificate, Endpoints, MasterList, MasterRecord, MasterState};
 use saltern_wire::mine::{MineEntry, MineStamp};
+use saltern_wire::pillar::PillarPart;
 use saltern_wire::session::{
     Call, CallError, CallResponse, FanoutGrant, KeyStatus, ToMaster, ToMinion,
 };
@@ -711,6 +712,12 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
                     state.mine.insert(report.function, (report.stamp, report.value));
                 }
             }
+        }
+        Call::Pillar(request) if request.controls_only => {
+            state.control_requests += 1;
+            let bytes = serde_json::to_vec(&state.controls.clone()?).expect("encodes");
+            let digest = blake3::hash(&bytes).into();
+            return Ok(CallResponse::Pillar(PillarPart { digest, len: bytes.len() as u64, bytes }));
         }
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));

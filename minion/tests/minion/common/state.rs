@@ -5,6 +5,7 @@ use saltern_wire::batch::SlotVerdict;
 use saltern_wire::handshake::slot::Slot;
 use saltern_wire::job::Outcome;
 use saltern_wire::mine::MineStamp;
+use saltern_wire::pillar::PillarControls;
 use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,10 @@ pub struct FakeClusterState {
     /// The grains that the minion reported last.
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
+    /// The reply to a request for the controls in the minion's pillar.
+    pub controls: Result<PillarControls, CallError>,
+    /// The number of requests for the controls in the minion's pillar.
+    pub control_requests: u32,
     /// The error with which the masters fail every call, if set.
     pub call_error: Option<CallError>,
     /// The number of sessions that the minion has opened, not counting standby sessions.
@@ -70,6 +75,8 @@ impl Default for FakeClusterState {
             unanswered_claims: None,
             facts: None,
             mine: BTreeMap::new(),
+            controls: Ok(PillarControls::default()),
+            control_requests: 0,
             call_error: None,
             attaches: 0,
             credit_requests: Vec::new(),

@@ -36,6 +36,7 @@ async fn a_blackout_in_the_pillar_stops_every_job_that_is_not_on_its_whitelist()
         "salt -b 1 minion-1 state.apply touch",
         "salt minion-1 mine.send cmd.run \"touch $LAB/ran\"",
         "saltern deploy minion-1 touch",
+        "salt minion-1 state.request touch",
     ]
     .into_iter()
     .enumerate()
@@ -56,7 +57,19 @@ async fn a_blackout_in_the_pillar_stops_every_job_that_is_not_on_its_whitelist()
     lab.run("salt minion-1 saltutil.refresh_pillar")?;
     check_refused(&lab, command, in_blackout)?;
     lab.push("pillar", &[("all.sls", "a: 2")])?;
+    lab.run("salt minion-1 state.run_request && ! test -e $LAB/ran")?;
     lab.run(command).map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_state_obeys_a_newly_published_blacklist_of_commands() -> Result<()> {
+    let lab = start_lab().await?;
+    lab.run("salt minion-1 cmd.run true")?;
+
+    lab.push("pillar", &[("all.sls", "cmd_blacklist_glob: ['touch *']")])?;
+
+    let single = "salt minion-1 state.single cmd.run \"name=touch $LAB/ran\"";
+    check_refused(&lab, single, "is not permitted")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
