@@ -18,6 +18,7 @@ use crate::error::{Error, ErrorKind};
 use crate::matcher::parse_network;
 use saltern_wire::catalog;
 use saltern_wire::function::Invocation;
+use saltern_wire::target::TargetError;
 use std::net::IpAddr;
 
 type Result<T = Value> = std::result::Result<T, minijinja::Error>;
@@ -708,6 +709,11 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let target: Vec<String> =
         items(&arguments.required(0, "tgt")?).iter().map(python_str).collect();
 
+    // A template may compute a list of ids that turns out to be empty.
+    if target.is_empty() && scope.short_name() == "list" {
+        return Ok(false.into());
+    }
+
     // A list holds either the words of a compound target or minion ids.
     let separator = if scope.short_name() == "compound" { " " } else { "," };
     matcher
@@ -716,12 +722,32 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         .map_err(|error| template_error(error.to_string()))
 }
 
+/// Returns the matcher and the kind of target for a function that tests several targets. `positions`
+/// are those of the arguments `tgt_type` and `minion_id`.
+///
+/// Fails if `minion_id` is given for a kind that matches no ids. Salt uses it as the delimiter then.
+fn lookup_matcher<'a>(
+    scope: &CallScope<'a>,
+    arguments: &Arguments,
+    positions: [usize; 2],
+) -> Result<(crate::matcher::Matcher<'a>, String)> {
+    let mut matcher = function_matcher(scope);
+    let kind = arguments.text_or(positions[0], "tgt_type", "compound");
+    if let Some(id) = arguments.truthy(positions[1], "minion_id") {
+        if kind.starts_with("grain") || kind.starts_with("pillar") || kind == "ipcidr" {
+            return Err(template_error(format!(
+                "minion_id does not apply to the tgt_type '{kind}'; remove minion_id"
+            )));
+        }
+        matcher.id = python_str(&id);
+    }
+    Ok((matcher, kind))
+}
+
 /// Implements `match.search_by`. Returns the keys of `lookup`, once for each of their targets that
 /// matches the minion, or `None` if no target matches.
 fn match_search_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
-    let mut matcher = function_matcher(scope);
-    let kind = arguments.text_or(1, "tgt_type", "compound");
-    matcher.id = arguments.text_or(2, "minion_id", &matcher.id);
+    let (matcher, kind) = lookup_matcher(scope, arguments, [1, 2])?;
 
     let mut keys = Vec::new();
     for (key, targets) in pairs(&require_map(arguments.required(0, "lookup")?)?) {
@@ -739,8 +765,10 @@ fn match_search_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
 /// minion, or else the default entry.
 fn match_filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let lookup = arguments.required(0, "lookup")?;
-    let found = first_match(scope, &lookup, arguments, /* positions */ [1, 2, 3, 4])?;
-    Ok(found.or_else(|| get(&lookup, arguments.text_or(5, "default", "default"))).into())
+    let default = arguments.text_or(5, "default", "default");
+    let positions = [1, 2, 3, 4];
+    let found = first_match(scope, &lookup, Some(default.as_str()), arguments, positions)?;
+    Ok(found.or_else(|| get(&lookup, default)).into())
 }
 
 /// Implements `match.ifelse`, whose arguments are pairs of a target and a value, followed by a
@@ -767,31 +795,39 @@ fn match_ifelse(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         }
     }
 
-    let found = first_match(scope, &map_of(lookup), arguments, [KEYWORD_ONLY; 4])?;
+    let found = first_match(scope, &map_of(lookup), None, arguments, [KEYWORD_ONLY; 4])?;
     arguments.reject_unused()?;
     Ok(found.unwrap_or_else(|| default.clone()))
 }
 
 /// Returns the value of the first target in the map `lookup` that matches the minion, or `None` if
-/// no target matches. Fails if a target is invalid.
+/// no target matches. Fails if a key other than `default_key` is not a valid target.
 ///
 /// `positions` are those of the arguments `tgt_type`, `minion_id`, `merge` and `merge_lists`.
 fn first_match(
     scope: &CallScope<'_>,
     lookup: &Value,
+    default_key: Option<&str>,
     arguments: &Arguments,
     positions: [usize; 4],
 ) -> Result<Option<Value>> {
-    let mut matcher = function_matcher(scope);
-    let kind = arguments.text_or(positions[0], "tgt_type", "compound");
-    matcher.id = arguments.text_or(positions[1], "minion_id", &matcher.id);
+    let (matcher, kind) = lookup_matcher(scope, arguments, [positions[0], positions[1]])?;
     let over = arguments.truthy(positions[2], "merge");
     let merge_lists = arguments.flag(positions[3], "merge_lists", false);
 
     for (target, value) in pairs(lookup) {
-        let matched = matcher.matches(&kind, &python_str(&target), ":");
-        if matched.map_err(|error| template_error(error.to_string()))? {
+        let target = python_str(&target);
+        let matched = match matcher.matches(&kind, &target, ":") {
+            // A plain word such as `default` is not a target of these kinds.
+            Err(
+                TargetError::Grain { .. } | TargetError::Pillar { .. } | TargetError::Subnet { .. },
+            ) if default_key == Some(target.as_str()) => false,
+            matched => matched.map_err(to_template_error)?,
+        };
+
+        if matched {
             let Some(over) = over else { return Ok(Some(value)) };
+            let value = if value.is_none() { value } else { require_map(value)? };
             return Ok(Some(merge_in_place(&value, &require_map(over)?, merge_lists)));
         }
     }

@@ -124,6 +124,23 @@ fn search_by_returns_the_keys_of_the_matching_targets() {
 }
 
 #[test]
+fn a_default_key_and_an_empty_list_of_ids_are_not_invalid_targets() {
+    let source = "{{ salt['match.filter_by']({'default': 1, 'os:Debian': 2}, 'grain') }} \
+                  {{ salt['match.list']([]) }}";
+    let rendered = renderer(&[]).render_text(BASE, source, &Value::UNDEFINED);
+    assert_eq!(rendered.as_deref(), Ok("1 False"));
+
+    check_errors(&[
+        ("salt['match.filter_by']({'os': 1}, 'grain')", "invalid grain target"),
+        ("salt['match.filter_by']({'*': 1}, merge={'a': 1})", "only dictionaries can be merged"),
+        (
+            "salt['match.filter_by']({'os:Debian': 1}, 'grain', 'db-1')",
+            "minion_id does not apply to the tgt_type 'grain'; remove minion_id",
+        ),
+    ]);
+}
+
+#[test]
 fn ifelse_returns_the_value_of_the_first_matching_target() {
     let source = "{{ ifelse('db*', 1, 'web*', 2, 3) }} {{ ifelse('db*', 1, 2, minion_id='db-1') }}";
     assert_eq!(renderer(&[]).render_text(BASE, source, &Value::UNDEFINED).as_deref(), Ok("2 1"));
