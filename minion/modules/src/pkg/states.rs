@@ -2,8 +2,9 @@
 
 use super::hold::{self, hold_change};
 use super::install::{InstallPlan, package_names, refresh_if_latest_requested};
-use super::provider::{Holds, InstallItem};
+use super::provider::{Holds, InstallItem, Versions};
 use super::requested::{RequestedPackage, VersionRequest};
+use super::version::VersionScheme;
 use super::{
     downloaded, group, inventory, packages_to_remove, provider, purge_changes, refresh_if,
     refresh_once, track_changes, version_of,
@@ -248,17 +249,29 @@ fn removed(host: &Host, args: &Args, purge: bool) -> CheckResult {
     })
 }
 
-/// Checks the `pkg.uptodate` state. The change upgrades the whole system, or only `pkgs` if that is
-/// given.
+/// Checks the `pkg.uptodate` state. With `pkgs`, it upgrades only if one of those packages is outdated. As in Salt, the change then still upgrades the whole system, except with `dnf upgrade` and `zypper update`.
 fn uptodate(host: &Host, args: &Args) -> CheckResult {
     let refresh_by_default = false;
     refresh_if(host, args, refresh_by_default)?;
-    let selected = args.items("pkgs")?;
     let inventory = inventory(host)?;
-    let args = args.clone();
+    let is_dist_upgrade = args.flag("dist_upgrade", false)?;
+    let mut upgrades = provider(host)?.upgrades(host, is_dist_upgrade, args)?;
 
-    let mut upgrades = provider(host)?.upgrades(host, args.flag("dist_upgrade", false)?, &args)?;
-    upgrades.retain(|name, _| selected.is_empty() || selected.contains(name));
+    // An empty list selects no package. A selected package is outdated even if apt keeps it back.
+    let selected = args.items("pkgs")?;
+    let has_selection = !selected.is_empty() || args.get("pkgs").is_some_and(Value::is_array);
+    let mut required = Versions::new();
+    if has_selection {
+        required = provider(host)?.upgrades(host, args.flag("dist_upgrade", true)?, args)?;
+        required.retain(|name, _| selected.contains(name));
+    }
+
+    let is_limited =
+        has_selection && provider(host)?.scheme() == VersionScheme::Rpm && !is_dist_upgrade;
+    if is_limited || (has_selection && required.is_empty()) {
+        upgrades.clear();
+    }
+    upgrades.extend(required.clone());
     if upgrades.is_empty() {
         return CheckOutcome::in_sync("System is already up-to-date");
     }
@@ -267,6 +280,7 @@ fn uptodate(host: &Host, args: &Args) -> CheckResult {
         |name: &str, new: &str| json!({"old": version_of(&inventory.installed, name), "new": new});
     let changes: Map =
         upgrades.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
+    let args = args.clone();
     CheckOutcome::needs_change(
         StateResult::new("System update will be performed", changes),
         move |host| {
@@ -275,14 +289,22 @@ fn uptodate(host: &Host, args: &Args) -> CheckResult {
                 .map(|(name, version)| InstallItem::Version(name, version))
                 .collect();
             let provider = provider(host)?;
-            transaction(host, "Upgrade ran successfully".into(), || {
-                if selected.is_empty() {
-                    provider.upgrade(host, &args)
-                } else {
+            let report = transaction(host, "Upgrade ran successfully".into(), || {
+                if is_limited {
                     let reinstall = false;
                     provider.install(host, &items, reinstall, &args)
+                } else {
+                    provider.upgrade(host, &args)
                 }
-            })
+            })?;
+
+            required.retain(|name, _| report.changes.get(name.as_str()).is_none());
+            if required.is_empty() || report.result != Some(true) {
+                return Ok(report);
+            }
+            let names = Vec::from_iter(required.into_keys()).join(", ");
+            let comment = format!("The following package(s) failed to update: {names}");
+            Ok(StateResult::new(comment, report.changes).failed())
         },
     )
 }
