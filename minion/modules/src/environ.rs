@@ -60,7 +60,7 @@ pub(crate) const LIMITS: &[Limit] = &[
 type Assignments = Vec<(String, Option<String>)>;
 
 /// Returns the environment of this process, with the changes that the job has made.
-fn variables(host: &Host) -> Map {
+pub(crate) fn variables(host: &Host) -> Map {
     let mut variables: Map = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), json!(value.to_string_lossy())))
         .collect();

@@ -24,21 +24,13 @@ pub(super) struct DockerDaemon {
 }
 
 impl DockerDaemon {
-    /// Creates a client for the socket in the `docker.url` setting, or for Docker's default socket.
+    /// Creates a client for the socket in the `docker.url` setting, else in the environment variable `DOCKER_HOST`, or else for Docker's default socket.
     ///
     /// Fails if the URL does not begin with `unix://`, or if `client_timeout` is malformed.
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let url = host
-            .tree()
-            .option("docker.url")?
-            .as_ref()
-            .map_or("unix:///var/run/docker.sock".into(), python::text);
-        let socket = url
-            .strip_prefix("unix://")
-            .ok_or("docker.url must begin with unix://, because only Unix sockets are supported")
-            .map_err(cannot("use", &url))?;
-        let timeout = args.seconds("client_timeout")?.unwrap_or(TIMEOUT);
-        Ok(Self { socket: format!("/{}", socket.trim_start_matches('/')), timeout })
+        let variable = crate::environ::variables(host).shift_remove("DOCKER_HOST");
+        let socket = socket_path(host.tree().option("docker.url")?, variable)?;
+        Ok(Self { socket, timeout: args.seconds("client_timeout")?.unwrap_or(TIMEOUT) })
     }
 
     /// Inspects the container with this name or id. Returns `None` if there is no such container.
@@ -202,4 +194,32 @@ pub(super) fn image_reference(given: &str) -> Result<String, ArgumentError> {
         reference.len() >= SHORT_ID_LEN && reference.chars().all(|digit| digit.is_ascii_hexdigit());
     let has_tag = reference.rsplit('/').next().is_some_and(|last| last.contains(':'));
     Ok(if is_id || has_tag { reference } else { reference + ":latest" })
+}
+
+/// Returns the path of the daemon's socket, given the values of the setting `docker.url` and of the variable `DOCKER_HOST`.
+fn socket_path(setting: Option<Value>, variable: Option<Value>) -> Result<String, FunctionError> {
+    let url = setting.or(variable).filter(python::is_true);
+    let url = url.as_ref().map_or("unix:///var/run/docker.sock".into(), python::text);
+    let socket = url
+        .strip_prefix("unix://")
+        .ok_or("only Unix sockets are supported; set docker.url or DOCKER_HOST to a unix:// URL")
+        .map_err(cannot("use", &url))?;
+    Ok(format!("/{}", socket.trim_start_matches('/')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_setting_takes_precedence_over_docker_host() {
+        let path = |setting: Option<&str>, variable: Option<&str>| {
+            socket_path(setting.map(Value::from), variable.map(Value::from))
+                .unwrap_or_else(|error| error.to_string())
+        };
+        assert_eq!(path(None, None), "/var/run/docker.sock");
+        assert_eq!(path(None, Some("unix:///a")), "/a");
+        assert_eq!(path(Some("unix://b"), Some("tcp://a")), "/b");
+        assert!(path(None, Some("tcp://a")).contains("set docker.url or DOCKER_HOST to a unix://"));
+    }
 }

@@ -20,6 +20,7 @@ use saltern_host::{CheckOutcome, Limit, StateFunction, parameters, python};
 /// The features of Salt's Docker states that are not built in.
 pub(crate) const LIMITS: &[Limit] = &[
     Limit::options(&["docker.machine"]).of_states(&["docker_*"]),
+    Limit::options(&["docker.update_mine"]).of_states(&["docker_container.*"]),
     Limit::options(&["docker.compare_container_networks"]).of_states(&["docker_container.running"]),
     Limit::check(|query| {
         let url = python::text(&query.option("docker.url").filter(python::is_true)?);

@@ -12,6 +12,7 @@ const STATES: &[(&str, &str, &str)] = &[
     ("{virtualenv.managed: [{symlinks: true}]}", "{}", "the argument 'symlinks'"),
     ("{service.enabled: [{root: /a}]}", "{}", "the argument 'root' of service.enabled"),
     ("{mysql_user.present: [{password_column: a}]}", "{}", "the password column 'a'"),
+    ("docker_container.absent", "{docker.update_mine: true}", "the option 'docker.update_mine'"),
     ("docker_network.absent", "{docker.machine: a}", "the option 'docker.machine'"),
     ("docker_network.absent", "{docker.url: 'tcp://a'}", "a docker.url that is not a Unix socket"),
     ("docker_network.absent", "{docker.version: 1.41}", "a fixed API version in docker.version"),
