@@ -205,6 +205,7 @@ fn these_parameters_need_the_grant_for_any_command() {
     }
 
     let expected = "
+        mount.fstab:config mount.rm_fstab:config
         mount.mount:device mount.remount:device mount.set_fstab:device
         archive.cmd_unzip:template archive.cmd_zip:template archive.gunzip:template
         archive.gzip:template archive.tar:template archive.unzip:template archive.zip:template

@@ -1,6 +1,6 @@
 //! The rows of `mount.*`.
 //!
-//! The device of a FUSE file system names a program, so choosing a device counts as running code.
+//! The device of a FUSE file system names a program, so choosing a device counts as running code. So does `config`, with which a caller could read or delete lines of any file.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "mount.fstab",
         parameters: parameters!("config='/etc/fstab'"),
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::RunsCodeIn("config")],
     },
     Entry {
         name: "mount.get_device_from_path",
@@ -56,7 +56,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "mount.rm_fstab",
         parameters: parameters!("name, device, config='/etc/fstab'"),
         runner: Runner::Module,
-        flags: &[],
+        flags: &[Flag::RunsCodeIn("config")],
     },
     Entry {
         name: "mount.set_fstab",
