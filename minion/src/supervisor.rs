@@ -300,7 +300,9 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
             let outcome = KnownSecrets::load(dir.root()).masked(outcome);
             saltern_states::with_partial_results(dir.root(), jid, outcome)
         }
-        outcome = saltern_states::run(context, settings, location, spec.invocation()) => outcome,
+        outcome = saltern_states::run(context, settings, location, spec.invocation()) => {
+            modules::with_reported_failure(outcome)
+        }
     };
 
     fault_point!("job.run.after");

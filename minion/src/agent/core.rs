@@ -518,7 +518,7 @@ impl AgentCore {
         let function = call.function.clone();
         let future =
             agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
-        let future = self.unless_in_blackout(job, future.boxed());
+        let future = self.unless_in_blackout(job, future.map(modules::with_reported_failure).boxed());
         let running = RunningJob {
             spec: Some(job_spec),
             token: Some(token.clone()),
@@ -558,7 +558,7 @@ impl AgentCore {
         } else {
             self.executor.call(self.context(), call)
         };
-        let outcome = self.unless_in_blackout(job, outcome);
+        let outcome = self.unless_in_blackout(job, outcome).map(modules::with_reported_failure);
         self.futures.push(outcome.map(move |outcome| FinishedWork::Pure(jid, outcome)).boxed());
     }
 

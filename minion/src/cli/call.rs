@@ -117,6 +117,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     // The first `?` is for errors of `run_once`, and the second for an interruption by a signal.
     let outcome =
         run_once(unless_signalled(saltern_states::run(context, settings, location, call)))??;
+    let outcome = crate::modules::with_reported_failure(outcome);
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),

@@ -134,6 +134,9 @@ fn functions_return_values_in_salts_format() {
     assert_eq!(call(&["test.ping"]), (json!(true), 0));
     assert_eq!(call(&["test.echo", "hi there"]), (json!("hi there"), 0));
     assert_eq!(call(&["test.arg", "1", "a=b"]), (json!({"args": [1], "kwargs": {"a": "b"}}), 0));
+    assert_eq!(call(&["test.echo", "{result: False}"]), (json!({"result": false}), 1));
+    assert_eq!(call(&["test.echo", "{result: True, success: 0}"]).1, 1);
+    assert_eq!(call(&["test.echo", "{result: True}"]).1, 0);
     assert_eq!(call(&["test.fail"]).1, 1);
     assert_eq!(call(&["test.false"]), (json!(false), 1));
     assert_eq!(call(&["no.such_fn"]), (json!("'no.such_fn' is not available."), 1));

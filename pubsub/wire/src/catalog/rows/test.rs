@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "test.echo",
-        parameters: &[text("text")],
+        parameters: &[value("text")],
         runner: Runner::Module,
         flags: &[Flag::Constant],
     },
