@@ -101,7 +101,7 @@ fn is_listed(patterns: &[&str], function: &str) -> bool {
 }
 
 /// Binds arguments even if they do not fit `parameters`, because Salt's function may accept them.
-fn bind_leniently(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Args {
+pub fn bind_leniently(parameters: &[Parameter], positional: &[Value], keywords: &Map) -> Args {
     if let Ok(args) = Args::bind(parameters, positional, keywords) {
         return args;
     }

@@ -21,7 +21,9 @@ pub(super) async fn refusal(
     call: &Invocation,
 ) -> Option<String> {
     let parameters = catalog::parameters_of(&call.function)?;
-    let args = Args::bind(parameters, &call.arguments, &call.keywords).ok()?;
+
+    // A call with an unknown argument may still run, because the bridge can pass it to Salt.
+    let args = saltern_modules::limits::bind_leniently(parameters, &call.arguments, &call.keywords);
     let line = command_line(&call.function, &args)?;
 
     let in_pillar = command_globs(context, settings, location).await;
