@@ -6,6 +6,7 @@ use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// A request to stock Salt in the Python process.
 #[derive(Debug, Serialize)]
@@ -72,6 +73,11 @@ pub enum Request<'a> {
         name: &'a str,
         /// The module's arguments from the configuration.
         arguments: &'a Value,
+    },
+    /// Changes the environment of the Python process, which its programs inherit.
+    Environ {
+        /// The new values by name. `None` removes a variable.
+        variables: BTreeMap<String, Option<String>>,
     },
     /// Reloads Salt's modules, so that they pick up software that was installed in the meantime.
     Reload,

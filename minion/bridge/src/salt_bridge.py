@@ -567,6 +567,13 @@ class Salt:
         opts = {**self.state.opts, "master_tops": {name: arguments}}
         return self._module(self.salt.loader.tops(opts), "master_tops", name)(opts=opts, grains=opts["grains"])
 
+    def do_environ(self, variables):
+        for name, value in variables.items():
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value
+
     def do_reload(self):
         importlib.invalidate_caches()
         # Built-in states install packages without updating Salt's cached list.

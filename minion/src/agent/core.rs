@@ -518,7 +518,8 @@ impl AgentCore {
         let function = call.function.clone();
         let future =
             agent_functions::run_agent_function(self.loop_handle.clone(), self.context(), call);
-        let future = self.unless_in_blackout(job, future.map(modules::with_reported_failure).boxed());
+        let future =
+            self.unless_in_blackout(job, future.map(modules::with_reported_failure).boxed());
         let running = RunningJob {
             spec: Some(job_spec),
             token: Some(token.clone()),

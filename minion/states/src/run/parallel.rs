@@ -174,9 +174,14 @@ impl Engine {
         let pillar_override = run_context.pillar_override.borrow().clone();
         let pillar = Rc::unwrap_or_clone(run_context.received_pillar()?);
         let secrets = run_context.secrets.hidden();
+        let variables = self.host.run_env();
 
         Ok(move || {
             let engine = Self::at(context, settings, location);
+            for (name, value) in variables {
+                engine.host.set_variable(name, value);
+            }
+
             let copy = &engine.run_context;
             copy.options.replace(options);
             copy.pillar_override.replace(pillar_override);

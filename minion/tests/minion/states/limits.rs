@@ -190,7 +190,12 @@ fn shadow_mode_passes_no_call_of_a_built_in_function_to_salt() {
 #[test]
 fn the_command_lists_in_the_pillar_and_the_configuration_restrict_direct_calls() {
     let sandbox = sandbox("{cmd.run: [{name: id}]}", "cmd_blacklist_glob: ['i*']");
-    for call in ["cmd.run id", "state.single cmd.run id", "cmd.run pwd template=jinja", "cmd.run id template=mako other=1"] {
+    for call in [
+        "cmd.run id",
+        "state.single cmd.run id",
+        "cmd.run pwd template=jinja",
+        "cmd.run id template=mako other=1",
+    ] {
         sandbox.assert_fails(call, 1, &["is not permitted; check the minion's cmd_blacklist_glob"]);
     }
     sandbox.call("cmd.run pwd");

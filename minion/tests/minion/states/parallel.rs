@@ -43,6 +43,17 @@ fn a_parallel_state_has_the_pillar_of_its_run() {
 }
 
 #[test]
+fn a_parallel_state_has_the_environment_of_its_run() {
+    let sls = "A: {environ.setenv: [{value: inherited}]}
+b: {cmd.run: [{name: printenv A >TMP/out}, {parallel: true}]}";
+    let sandbox = StateSandbox::new(&[("salt/a.sls", sls)]);
+
+    sandbox.call("state.apply a");
+
+    assert_eq!(sandbox.read("out").trim(), "inherited");
+}
+
+#[test]
 fn state_max_parallel_limits_the_states_that_run_at_once() {
     let sls = "{% for id in 'abc' %}
 {{ id }}: {cmd.run: [{name: mkdir TMP/only && sleep 0.1 && rmdir TMP/only}, {parallel: true}]}

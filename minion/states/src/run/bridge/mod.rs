@@ -153,11 +153,19 @@ impl RunContext {
         }))
     }
 
-    /// Sends one request to stock Salt, with the grains and pillar of this run.
+    /// Sends one request to stock Salt, with the grains, pillar and environment variables of this run.
     ///
     /// If the run has installed software since Salt loaded its modules, Salt reloads them first.
     pub(super) fn request_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
         let renderer = self.renderer()?;
+
+        // The variables are sent every time, because the process may have been replaced.
+        let host = HOST.with_borrow(Weak::upgrade);
+        let variables = host.map(|host| host.run_env()).unwrap_or_default();
+        if !variables.is_empty() {
+            self.request_salt_as(renderer.minion(), &Request::Environ { variables })?;
+        }
+
         let is_stale = self.bridged.progress.borrow_mut().take_needs_reload();
         if is_stale {
             self.request_salt_as(renderer.minion(), &Request::Reload)?;

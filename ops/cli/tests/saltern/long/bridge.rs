@@ -28,6 +28,21 @@ fn bridge_settings() -> String {
     format!("salt_bridge: true\nsalt_python: {}\n", salt_python())
 }
 
+#[test]
+fn a_bridged_function_has_the_environment_of_its_run() {
+    let files = "
+-- salt/_modules/own.py
+import os
+def variable(name):
+    return os.environ.get(name)
+-- salt/a.sls
+A: {environ.setenv: [value: inherited]}
+read: {module.run: [own.variable: [A]]}";
+    let sandbox = MinionSandbox::new(&bridge_settings(), files);
+
+    sandbox.assert_shell("salt-call state.apply a", 0, &["own.variable: inherited"]);
+}
+
 /// Applies a state tree with custom Python code, first with stock Salt and then with Saltern, and
 /// compares the results. Saltern runs that code through the Salt bridge, which hands it to an
 /// installed Salt.
