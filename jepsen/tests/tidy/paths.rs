@@ -27,6 +27,7 @@ const ALLOWED: &[&str] = &[
     // The minion's data directory and its state tree.
     "minion/modules/src/data.rs",
     "minion/states/src/run/lock.rs",
+    "minion/states/src/run/partial.rs",
     "minion/states/src/run/plan/applied.rs",
     "minion/states/src/run/plan/digest.rs",
     "minion/states/src/run/plan/inputs.rs",
