@@ -52,6 +52,15 @@ enum Period {
     Instant,
 }
 
+/// The time of an entry.
+#[derive(Clone, Copy)]
+struct EntryTime {
+    /// The local time, which determines the periods that the entry belongs to.
+    local: DateTime,
+    /// The instant, which orders entries correctly even if the clocks were put back between them.
+    instant: Timestamp,
+}
+
 /// A parsed `strptime_format`.
 pub(super) struct NameFormat {
     regex: Regex,
@@ -116,7 +125,7 @@ fn entry_times(
     host: &Host,
     args: &Args,
     dir: &Path,
-) -> Result<BTreeMap<OsString, Option<DateTime>>, FunctionError> {
+) -> Result<BTreeMap<OsString, Option<EntryTime>>, FunctionError> {
     let format =
         args.non_empty_text("strptime_format")?.map(|text| NameFormat::parse(&text)).transpose()?;
     let zone = match args.non_empty_text("timezone")? {
@@ -130,10 +139,12 @@ fn entry_times(
     for (path, metadata) in host.walk(dir, 1)? {
         let name = path.file_name().unwrap_or_default();
         let time = match &format {
-            Some(format) => format.time_in(&name.to_string_lossy()),
+            Some(format) => format.time_in(&name.to_string_lossy()).and_then(|local| {
+                Some(EntryTime { local, instant: TimeZone::UTC.to_timestamp(local).ok()? })
+            }),
             None => Timestamp::new(metadata.mtime(), metadata.mtime_nsec() as i32)
                 .ok()
-                .map(|modified| zone.to_datetime(modified)),
+                .map(|instant| EntryTime { local: zone.to_datetime(instant), instant }),
         };
         times.insert(name.to_owned(), time);
     }
@@ -176,12 +187,17 @@ impl Rule {
     }
 
     /// Returns the names of the entries that this rule retains.
-    fn select<'a>(&self, times: &'a BTreeMap<OsString, Option<DateTime>>) -> Vec<&'a OsString> {
-        let mut oldest: BTreeMap<_, (DateTime, &OsString)> = BTreeMap::new();
+    fn select<'a>(&self, times: &'a BTreeMap<OsString, Option<EntryTime>>) -> Vec<&'a OsString> {
+        let mut oldest: BTreeMap<_, ((i8, Timestamp), &OsString)> = BTreeMap::new();
         for (name, time) in times {
             let Some(time) = *time else { continue };
-            let first = oldest.entry(self.period.containing(time)).or_insert((time, name));
-            *first = (*first).min((time, name));
+
+            // A week's number can occur at both ends of a year. Salt then prefers the earlier weekday.
+            let is_week = matches!(self.period, Period::Week);
+            let weekday = if is_week { time.local.weekday().to_monday_zero_offset() } else { 0 };
+            let candidate = ((weekday, time.instant), name);
+            let first = oldest.entry(self.period.containing(time)).or_insert(candidate);
+            *first = (*first).min(candidate);
         }
         oldest.into_values().rev().take(self.count).map(|(_, name)| name).collect()
     }
@@ -190,15 +206,16 @@ impl Rule {
 impl Period {
     /// Returns a key that identifies the period in which `time` lies. Later periods have greater
     /// keys.
-    fn containing(self, time: DateTime) -> (i16, i8, Option<DateTime>) {
-        let year = time.year();
+    fn containing(self, time: EntryTime) -> (i16, [i8; 3], Option<Timestamp>) {
+        let local = time.local;
+        let (year, month, day, hour) = (local.year(), local.month(), local.day(), local.hour());
         match self {
-            Self::Year => (year, 0, None),
-            Self::Month => (year, time.month(), None),
-            Self::Week => (year, time.date().iso_week_date().week(), None),
-            Self::Day => (year, 0, Some(time.start_of_day())),
-            Self::Hour => (year, 0, Some(time.date().at(time.hour(), 0, 0, 0))),
-            Self::Instant => (year, 0, Some(time)),
+            Self::Year => (year, [0; 3], None),
+            Self::Month => (year, [month, 0, 0], None),
+            Self::Week => (year, [local.date().iso_week_date().week(), 0, 0], None),
+            Self::Day => (year, [month, day, 0], None),
+            Self::Hour => (year, [month, day, hour], None),
+            Self::Instant => (year, [month, day, hour], Some(time.instant)),
         }
     }
 }

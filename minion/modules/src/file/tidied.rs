@@ -114,8 +114,20 @@ fn entries(host: &Host, dir: &Path, follows_links: bool) -> Result<Vec<Entry>, F
 impl Criteria {
     fn read(host: &Host, args: &Args) -> Result<Self, ArgumentError> {
         let patterns = |argument: &str| -> Result<Vec<Regex>, ArgumentError> {
+            // An empty string is an empty list, and not a pattern that matches every name.
+            if args.non_empty(argument).is_none() {
+                return Ok(Vec::new());
+            }
             args.texts(argument)?.iter().map(|pattern| Regex::new(pattern)).collect()
         };
+
+        // A template that prints nothing must not turn a threshold into 0.
+        let is_blank = |name: &&str| args.was_passed(name) && args.get(name).is_none();
+        if let Some(name) = ["age", "size"].into_iter().find(is_blank) {
+            return Err(ArgumentError(format!(
+                "argument {name} has no value; give a number, or remove the argument"
+            )));
+        }
 
         let timestamp: fn(&Metadata) -> i64 =
             match args.choice("time_comparison", &["atime", "ctime", "mtime"])? {

@@ -8,8 +8,10 @@ const RETENTION: &str = "file.retention_schedule";
 
 #[test]
 fn tidied_removes_what_matches_and_is_old_enough() {
+    // The sandbox's clock shows 1 June 2026.
     let host = Sandbox::new(
-        "mkdir -p d/sub; touch d/new.log; touch -d '9 days ago' d/a.log d/sub/b.log d/keep.log d/c",
+        "mkdir -p d/sub; touch -d 2026-05-30 d/new.log
+         touch -d 2026-05-20 d/a.log d/sub/b.log d/keep.log d/c",
     );
     let tidied = json!({
         "name": "/d", "age": 7, "age_size_only": "age", "time_comparison": "mtime",
@@ -40,6 +42,17 @@ fn tidied_warns_that_age_alone_selects_every_file() {
     let report = host.run(TIDIED, &json!({"name": "/d", "age": 7}), true);
     assert_eq!(report.changes["removed"], json!(["/d/f"]));
     assert!(report.warnings[0].contains("Only one of age and size is set"), "{report:?}");
+}
+
+#[test]
+fn tidied_removes_nothing_because_of_a_blank_argument() {
+    let host = Sandbox::new("mkdir d; touch d/f");
+    host.assert_in_sync(TIDIED, json!({"name": "/d", "matches": ""}));
+    host.assert_fails_unchanged(
+        TIDIED,
+        json!({"name": "/d", "age": null, "age_size_only": "age"}),
+        "argument age has no value; give a number, or remove the argument",
+    );
 }
 
 #[test]
@@ -87,6 +100,15 @@ fn a_retention_schedule_uses_modification_times_by_default() {
 }
 
 #[test]
+fn a_retention_schedule_retains_the_newest_backup_when_the_clocks_go_back() {
+    // In Berlin, these times are 02:50 and then 02:10.
+    let host =
+        Sandbox::new("mkdir d; touch -d 2025-10-26T00:50Z d/old; touch -d 2025-10-26T01:10Z d/new");
+    let schedule = json!({"name": "/d", "retain": {"most_recent": 1}, "timezone": "Europe/Berlin"});
+    assert_eq!(host.assert_converges(RETENTION, schedule)["deleted"], json!(["old"]));
+}
+
+#[test]
 fn pruned_removes_only_empty_directories() {
     let host = Sandbox::new("mkdir -p d/a/b d/full e/f; touch d/full/f");
     host.assert_fails_unchanged(
@@ -105,7 +127,8 @@ fn pruned_removes_only_empty_directories() {
 
 #[test]
 fn rmdir_returns_false_for_a_directory_that_is_not_empty() {
-    let host = Sandbox::new("mkdir -p d/old d/new; touch -d '3 days ago' d/old");
+    let host =
+        Sandbox::new("mkdir -p d/old d/new; touch -d 2026-05-20 d/old; touch -d 2026-06-01 d/new d");
     assert_eq!(host.call("file.rmdir /d"), false);
     assert_eq!(
         host.call("file.rmdir /d recurse=True verbose=True older_than=2"),
