@@ -52,7 +52,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("archive.cmd_unzip", |host, args| unzip(host, &rendered(host, args)?)),
     Function::writes("archive.cmd_zip", |host, args| {
         let args = rendered(host, args)?;
-        run_for_lines(host, &args, zip_command(host, &args)?)
+        run_for_lines(host, &args, zip_command(host, &args, "-r")?)
     }),
     Function::writes("archive.gunzip", |host, args| {
         gzip(host, &rendered(host, args)?, "gunzip", "gzipfile")
@@ -261,7 +261,8 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> FunctionR
 /// Implements `archive.zip`, which replaces `zip_file` with an archive of `sources`, and returns the
 /// names of its members.
 fn zip(host: &HostMut, args: &Args) -> FunctionResult {
-    let zip = zip_command(host, args)?.env("LC_CTYPE", "C.UTF-8");
+    // With `-A`, zip adds no extension to the archive's name.
+    let zip = zip_command(host, args, "-rA")?.env("LC_CTYPE", "C.UTF-8");
 
     // zip would add to an existing archive.
     let archive = absolute_path_arg(host, args, "zip_file")?;
@@ -275,14 +276,14 @@ fn zip(host: &HostMut, args: &Args) -> FunctionResult {
     Ok(Value::from_iter(added.map(|(name, _)| name)).into())
 }
 
-/// Builds the `zip` command that adds `sources` recursively to `zip_file`.
-fn zip_command(host: &Host, args: &Args) -> Result<Program, FunctionError> {
+/// Builds the `zip` command that adds `sources` to `zip_file`, with the short `options`.
+fn zip_command(host: &Host, args: &Args, options: &str) -> Result<Program, FunctionError> {
     let archive = absolute_path_arg(host, args, "zip_file")?;
     let sources = expand_sources(host, args)?;
 
     // zip adds an extension to a name that has none, and follows every link among its sources.
     let zip = Program::new("zip").uses([archive.clone(), format!("{archive}.zip")], Access::ByName);
-    let zip = zip.arg("-r").path_arg("", &archive, Access::Entry).uses(&sources, Access::Tree);
+    let zip = zip.arg(options).path_arg("", &archive, Access::Entry).uses(&sources, Access::Tree);
     Ok(zip.arg("--").args(sources))
 }
 

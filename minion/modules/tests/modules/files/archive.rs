@@ -127,6 +127,9 @@ fn zip_replaces_the_archive_and_returns_its_members() {
     assert_eq!(host.call("archive.zip @/x.zip d cwd=/"), json!(["d/", "d/b"]));
     assert_eq!(host.call("archive.unzip /x.zip /out extract_perms=False"), json!(["d/", "d/b"]));
     assert_eq!(host.sh("stat -c %a out/d/b"), "644");
+
+    host.call("archive.zip @/plain a cwd=/");
+    host.sh("[ -s plain ]; [ ! -e plain.zip ]");
 }
 
 #[test]
