@@ -212,6 +212,8 @@ fn these_parameters_need_the_grant_for_any_command() {
         cmd.retcode:template cmd.run:template cmd.run_all:template cmd.run_bg:template
         cmd.run_stderr:template cmd.run_stdout:template cmd.shell:template cp.get_dir:template
         cp.get_file:template file.check_managed_changes:template file.get_managed:template
+        file.get_managed:gnupghome file.get_managed:keyring file.get_source_sum:gnupghome
+        file.get_source_sum:keyring
         git.add:git_opts git.archive:git_opts git.branch:git_opts git.checkout:git_opts
         git.clone:git_opts git.commit:git_opts git.diff:git_opts git.fetch:git_opts
         git.init:git_opts git.init:template git.ls_remote:git_opts git.merge:git_opts
