@@ -1,7 +1,7 @@
 //! The `attrs` and `selinux` arguments of file states.
 //!
-//! `attrs` sets the flags of `chattr`. `selinux` sets the label of the file itself, and adds no
-//! rule to the SELinux policy.
+//! `attrs` sets the flags of `chattr`. `selinux` sets the label of the file itself, and adds a
+//! rule to the SELinux policy so that the label survives `restorecon`.
 
 use crate::host::cannot;
 use crate::paths::LastLink;
@@ -16,10 +16,6 @@ const FLAGS: &str = "aAcCdDFijmPsStTux";
 
 /// The name of the extended attribute that holds a file's SELinux label.
 const SELINUX_XATTR: &str = "security.selinux";
-
-/// The warning of a state that has changed a file's SELinux label.
-pub(super) const POLICY_WARNING: &str = "Only the file was labelled, so restorecon would undo the change. Add a rule to the policy \
-     with `semanage fcontext`";
 
 /// Returns the `chattr` flags in the `attrs` argument, or `None` if the argument is absent. The
 /// flag `e` is ignored, because the file system manages it.
@@ -115,13 +111,40 @@ pub(super) fn with_attributes(
     }
 
     let result = work().and_then(|()| {
-        let Some((_, new)) = label_change(host, args, path)? else { return Ok(()) };
+        let Some((old, new)) = label_change(host, args, path)? else { return Ok(()) };
+
+        // The rule comes first, because the next run does nothing if the label is right.
+        add_policy_rule(host, path, &old, &new)?;
         let flags = rustix::fs::XattrFlags::empty();
         host.change_at("label", path, |location| {
             Ok(rustix::fs::lsetxattr(location.pinned_path(), SELINUX_XATTR, new.as_bytes(), flags)?)
         })
     });
     result.and(desired.map_or(Ok(()), |desired| set_flags(host, path, &desired)))
+}
+
+/// Records in the SELinux policy that the label of `path` changes from `old` to `new`. As in Salt,
+/// the rule has the type, and has the user and the range only if they change.
+fn add_policy_rule(host: &HostMut, path: &Path, old: &str, new: &str) -> Result<(), FunctionError> {
+    // A rule cannot have a role, which is the second part of a label.
+    let parts = old.splitn(4, ':').zip(new.splitn(4, ':'));
+    let options: Vec<String> = [Some("seuser"), None, Some("type"), Some("range")]
+        .into_iter()
+        .zip(parts)
+        .filter(|(option, (old, new))| old != new || *option == Some("type"))
+        .filter_map(|(option, (_, new))| Some(format!("--{}={new}", option?)))
+        .collect();
+    let semanage = |action: &str| {
+        let program = Program::new("semanage").args(["fcontext", action]).args(&options);
+        host.run(&program.arg(path.display().to_string()))
+    };
+
+    // Older versions of `semanage` refuse to add a rule for a path that has one.
+    let added = semanage("--add")?;
+    if added.retcode != 0 && semanage("--modify")?.retcode != 0 {
+        added.checked()?;
+    }
+    Ok(())
 }
 
 /// Runs `chattr` so that `path` has exactly the flags in `desired`. Does nothing if `path` is not a

@@ -226,10 +226,8 @@ impl ManagedFile {
         // `ignore_*` arguments cover, states that watch this one are not triggered.
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
-        let warning = changes.contains_key("selinux").then(|| attributes::POLICY_WARNING.into());
         let report = StateResult {
             skip_req,
-            warnings: Vec::from_iter(warning),
             ..StateResult::new(format!("File {name} updated"), changes.clone())
         };
         CheckOutcome::needs_change(

@@ -248,11 +248,17 @@ fn flags_and_extended_attributes_survive_new_content() {
         return;
     }
 
+    // The real `semanage` would change this machine's policy, so a script records its arguments.
+    host.sh(r#"mkdir bin; printf '#!/bin/sh\necho "$*" >> "$0.log"\n' > bin/semanage"#);
+    host.sh("chmod +x bin/semanage");
+    host.call("environ.setval PATH @/bin:/usr/bin:/bin");
+
     let changes = host.assert_converges(
         MANAGED,
         json!({"name": "/f", "contents": "x", "selinux": {"setype": "new_t"}}),
     );
     assert_eq!(changes["selinux"]["new"], "u:r:new_t:s0:c1");
+    assert_eq!(host.sh("cat bin/semanage.log"), "fcontext --add --type=new_t /f");
 }
 
 #[test]
