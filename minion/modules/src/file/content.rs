@@ -90,14 +90,15 @@ impl Content {
     /// Returns the data in `dataset` or `dataset_pillar`, serialized as YAML, JSON or INI.
     ///
     /// With `merge_if_exists`, the data is first merged into that of the existing file `name`.
-    /// Returns `None` if the merge changes nothing.
+    /// Returns `None` if the merge changes nothing. If two mappings were merged, the second value
+    /// describes the keys that changed.
     ///
     /// Fails if the data is missing, or if it cannot be parsed or serialized.
     pub(crate) fn serialized(
         host: &Host,
         args: &Args,
         name: &str,
-    ) -> Result<Option<Self>, FunctionError> {
+    ) -> Result<Option<(Self, Option<Value>)>, FunctionError> {
         // Reject conflicting arguments. `formatter` is an older name of `serializer`.
         args.at_most_one(&["dataset", "dataset_pillar"])?;
         let argument = args.at_most_one(&["serializer", "formatter"])?.unwrap_or("serializer");
@@ -110,6 +111,7 @@ impl Content {
             })?,
         };
 
+        let mut data_diff = None;
         if args.flag("merge_if_exists", false)?
             && let Some(file) = TextFile::read(host, args, name)?
         {
@@ -122,6 +124,7 @@ impl Content {
             if data == old {
                 return Ok(None);
             }
+            data_diff = (old.is_object() && data.is_object()).then(|| changed_values(&old, &data));
         }
 
         // The caller's `serializer_opts` override the default options of the format.
@@ -135,7 +138,7 @@ impl Content {
         options.extend(args.mapping("serializer_opts")?);
         let text =
             host.tree().call_value("slsutil.serialize", vec![format.into(), data], options)?;
-        Ok(Some(Self::Bytes(text::encode(args, &(python::text(&text) + "\n"))?)))
+        Ok(Some((Self::Bytes(text::encode(args, &(python::text(&text) + "\n"))?), data_diff)))
     }
 
     /// Returns a reader for the content.
@@ -227,6 +230,23 @@ fn require_value(kind: &str, key: &str, value: Value) -> Result<Value, FunctionE
     } else {
         Ok(value)
     }
+}
+
+/// Returns `{"old": …, "new": …}` for each value that `new` adds or changes, nested like the data.
+/// As in Salt, the old value of an added key is `<_null_>`.
+fn changed_values(old: &Value, new: &Value) -> Value {
+    let (Some(old_map), Some(new_map)) = (old.as_object(), new.as_object()) else {
+        return json!({"new": new, "old": old});
+    };
+
+    let absent = json!("<_null_>");
+    new_map
+        .iter()
+        .filter(|(key, value)| old_map.get(*key) != Some(*value))
+        .map(|(key, value)| {
+            (key.clone(), changed_values(old_map.get(key).unwrap_or(&absent), value))
+        })
+        .collect()
 }
 
 /// Merges `overlay` into `base`. Objects are merged recursively, and in all other cases `overlay`

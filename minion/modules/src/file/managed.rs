@@ -25,6 +25,8 @@ struct ManagedFile {
     metadata: Option<Metadata>,
     /// The desired owner and mode.
     ownership: Ownership,
+    /// The description of a merge by `file.serialize`, which a real run reports instead of the diff.
+    data_diff: Option<Value>,
 }
 
 /// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
@@ -114,11 +116,15 @@ fn check_file(host: &Host, args: &Args) -> CheckResult {
 
 /// Checks the `file.serialize` state.
 pub(super) fn serialize(host: &Host, args: &Args) -> CheckResult {
-    let file = ManagedFile::find(host, args, ownership::mode(args, "mode")?)?;
+    let mut file = ManagedFile::find(host, args, ownership::mode(args, "mode")?)?;
     if let Some(comment) = file.skip_reason(host)? {
         return CheckOutcome::in_sync(comment);
     }
-    let content = Content::serialized(host, args, &file.name)?;
+
+    let (content, data_diff) = Content::serialized(host, args, &file.name)?.unzip();
+    if args.flag("show_changes", true)? && host.tree().option("obfuscate_templates")?.is_none() {
+        file.data_diff = data_diff.flatten();
+    }
     let outcome = file.compare(host, content)?;
 
     if args.non_empty("deserializer_opts").is_some() && !args.flag("merge_if_exists", false)? {
@@ -170,7 +176,7 @@ impl ManagedFile {
         let ownership = Ownership::read(args)?.with_mode(mode);
         ownership.for_parent_dirs(args)?;
         attributes::desired_flags(args)?;
-        Ok(Self { args: args.clone(), metadata, name, path, ownership })
+        Ok(Self { args: args.clone(), metadata, name, path, ownership, data_diff: None })
     }
 
     /// Returns the state's comment if the file is skipped because it is missing and `create` is
@@ -226,10 +232,11 @@ impl ManagedFile {
         // `ignore_*` arguments cover, states that watch this one are not triggered.
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
-        let report = StateResult {
-            skip_req,
-            ..StateResult::new(format!("File {name} updated"), changes.clone())
-        };
+        let mut report = StateResult::new(format!("File {name} updated"), changes.clone());
+        report.skip_req = skip_req;
+        if let Some(data_diff) = &self.data_diff {
+            report.changes["diff"] = data_diff.clone();
+        }
         CheckOutcome::needs_change(
             StateResult { skip_req, ..self.predicted_result(changes.into()) },
             move |host| self.apply(host, content).map(|()| report),

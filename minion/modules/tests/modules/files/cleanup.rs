@@ -127,8 +127,9 @@ fn pruned_removes_only_empty_directories() {
 
 #[test]
 fn rmdir_returns_false_for_a_directory_that_is_not_empty() {
-    let host =
-        Sandbox::new("mkdir -p d/old d/new; touch -d 2026-05-20 d/old; touch -d 2026-06-01 d/new d");
+    let host = Sandbox::new(
+        "mkdir -p d/old d/new; touch -d 2026-05-20 d/old; touch -d 2026-06-01 d/new d",
+    );
     assert_eq!(host.call("file.rmdir /d"), false);
     assert_eq!(
         host.call("file.rmdir /d recurse=True verbose=True older_than=2"),

@@ -137,8 +137,13 @@ fn serialize_merges_data_into_an_existing_file() {
     let host = Sandbox::new("");
     let file = json!({"name": "/f", "serializer": "JSON", "merge_if_exists": true});
     host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"b": 1}}})));
-    host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
+    let changes =
+        host.assert_converges("file.serialize", with(&file, json!({"dataset": {"a": {"c": 2}}})));
+    assert_eq!(changes["diff"], json!({"a": {"c": {"new": 2, "old": "<_null_>"}}}));
     assert_eq!(host.sh("cat f"), r#"{"a":{"b":1,"c":2}}"#);
+
+    let secret = with(&file, json!({"dataset": {"a": 3}, "show_changes": false}));
+    assert_eq!(host.assert_converges("file.serialize", secret)["diff"], "<show_changes=False>");
     host.assert_fails_unchanged(
         "file.serialize",
         file,

@@ -80,7 +80,12 @@ pub(super) const ROWS: &[Entry] = &[
              sig_backend='gpg', **kwargs"
         ),
         runner: Runner::Module,
-        flags: &[Flag::RunsCodeIn("template"), Flag::RunsCodeIn("gnupghome"), Flag::RunsCodeIn("keyring"), Flag::NeedsRevisions],
+        flags: &[
+            Flag::RunsCodeIn("template"),
+            Flag::RunsCodeIn("gnupghome"),
+            Flag::RunsCodeIn("keyring"),
+            Flag::NeedsRevisions,
+        ],
     },
     Entry {
         name: "file.get_selinux_context",
@@ -96,7 +101,12 @@ pub(super) const ROWS: &[Entry] = &[
              any=None, keyring=None, gnupghome=None, sig_backend='gpg'"
         ),
         runner: Runner::Module,
-        flags: &[Flag::ReadOnly, Flag::RunsCodeIn("gnupghome"), Flag::RunsCodeIn("keyring"), Flag::NeedsRevisions],
+        flags: &[
+            Flag::ReadOnly,
+            Flag::RunsCodeIn("gnupghome"),
+            Flag::RunsCodeIn("keyring"),
+            Flag::NeedsRevisions,
+        ],
     },
     Entry {
         name: "file.lchown",
