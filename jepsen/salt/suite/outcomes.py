@@ -21,9 +21,6 @@ REFUSAL = re.compile(
     "is not (built in|available|supported)|does not support|invalid function name"
     "|(unknown|unexpected) argument"
 )
-# The tests that ask for something which Salt refuses too.
-TESTS_OF_REFUSALS = """
-""".split()
 
 # Each area has a pattern for the path of a test's file. The first pattern that matches applies.
 AREAS = {
@@ -102,8 +99,7 @@ def failure_of(record, stock=False):
     outputs = [call["output"] for call in record["calls"] if call["phase"] == "call"]
     if not outputs:
         return "no program called"
-    expects_refusal = record["test"].rpartition("::")[2] in TESTS_OF_REFUSALS
-    if not expects_refusal and any(map(REFUSAL.search, outputs)):
+    if any(map(REFUSAL.search, outputs)):
         return "refused"
     return ""
 

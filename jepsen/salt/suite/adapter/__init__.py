@@ -14,6 +14,7 @@ whether Salt itself passes a test there.
 
 import os
 import pathlib
+import subprocess
 
 from . import assertions, repository
 
@@ -35,6 +36,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
+    # The tests of subnets need an address that is not a loopback address.
+    subprocess.run("ip address add 192.0.2.1/24 dev lo".split(), check=True)
     if not STOCK_SALT:
         cluster.install()
 
@@ -45,6 +48,11 @@ def pytest_collection_modifyitems(config, items):
 
     for module in {item.module for item in items if hasattr(item.module, "TEST_REPO")}:
         repository.substitute(module)
+
+    # The tests of grains wait for an event of Salt's minion. Saltern's calls need no such wait.
+    for plugin in config.pluginmanager.get_plugins():
+        if not STOCK_SALT and "PillarRefreshComplete" in dir(plugin):
+            plugin.PillarRefreshComplete.__call__ = lambda *_, **__: None
 
     # These tests need the network only for packages, which the sandbox has in a local repository.
     for item in items:

@@ -287,13 +287,17 @@ def write_script(_, program):
     """Writes the script that the older tests start as `python SCRIPT --config-dir=… ARGUMENT…`."""
     from tests.support.runtests import RUNTIME_VARS
 
-    config = RUNTIME_VARS.RUNTIME_CONFIGS["minion" if program == "salt-call" else "master"]
-    words = [program, f"--config-dir={prepare_command(config, program)}"]
+    def translate(role):
+        return f"--config-dir={prepare_command(RUNTIME_VARS.RUNTIME_CONFIGS[role], program)}"
+
+    default = translate("minion" if program == "salt-call" else "master")
+    others = {f"--config-dir={RUNTIME_VARS.TMP_SUB_MINION_CONF_DIR}": translate("sub_minion")}
     record.add_call([program], None, "", "", time.monotonic())
 
     script = pathlib.Path(tempfile.mkdtemp(), program)
     path = f"{programs.DIRECTORY}/{program}"
-    script.write_text(f"import os, sys\nos.execv({path!r}, {words!r} + sys.argv[2:])\n")
+    words = f"[{program!r}, {others!r}.get(sys.argv[1], {default!r}), *sys.argv[2:]]"
+    script.write_text(f"import os, sys\nos.execv({path!r}, {words})\n")
     return str(script)
 
 

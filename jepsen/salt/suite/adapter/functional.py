@@ -1,6 +1,7 @@
 """Replaces the fixtures `modules`, `states` and `loaders` with calls of `salt-call --local`."""
 
 import functools
+import os
 import shutil
 import tempfile
 
@@ -77,7 +78,10 @@ class Loaders:
         """Does nothing, because each call renders the pillar."""
 
     def reset_state(self):
+        """Empties the caches after each test, as the replaced class does."""
         shutil.rmtree("/var/cache/saltern-minion", ignore_errors=True)
+        shutil.rmtree(self.opts["cachedir"], ignore_errors=True)
+        os.makedirs(self.opts["cachedir"], exist_ok=True)
         if "_stock" in vars(self):
             self._stock.reset_state()
 

@@ -181,7 +181,7 @@ def to_word(value, takes_text):
     if takes_text and isinstance(value, (str, int, float, type(None))):
         return str(value)
 
-    is_simple = isinstance(value, str) and re.fullmatch(r"[A-Za-z/][\w./:-]*", value)
+    is_simple = isinstance(value, str) and re.fullmatch(r"[A-Za-z/][\w./:@,-]*", value)
     if is_simple and value.lower() not in ("true", "false", "null", "none"):
         return value
     return json.dumps(value, default=to_plain, ensure_ascii=False)
