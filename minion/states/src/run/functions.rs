@@ -4,6 +4,7 @@
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
 use super::test_mode::reject_ambiguous_test;
+use saltern_modules::validate::parse_umask;
 use saltern_modules::{
     self as modules, Args, ArgumentError, FunctionError, FunctionOutput, FunctionResult, Invocation,
 };
@@ -336,10 +337,20 @@ impl Engine {
         renderer: &Renderer,
         args: &Args,
     ) -> Result<High, StateRunError> {
-        let environment = self.run_context.environment();
+        let mut environment = self.run_context.environment();
         let keep_key_order = true;
         let document = match verb {
             "single" => {
+                // As in Salt, `__env__` is the environment of the state, and `saltenv` overrides it.
+                if args.internal("__env__").is_some() {
+                    args.saltenv().clone_into(&mut environment);
+                }
+                if let Some(umask) = args.text("umask")?
+                    && parse_umask(&umask).is_none()
+                {
+                    return Err(refuse(format!("Invalid umask: {umask}")));
+                }
+
                 let keywords = args.keywords().iter().filter(|(name, _)| *name != "concurrent");
                 let arguments: Value =
                     keywords.map(|(name, value)| json!({ name: value })).collect();

@@ -187,3 +187,23 @@ fn a_state_can_clear_the_cache() {
     assert!(cached.iter().all(|path| !sandbox.path(path).exists()));
     assert!(sandbox.path(backup).exists());
 }
+
+#[test]
+fn a_single_state_obeys_its_environment_and_needs_a_valid_umask() {
+    let sandbox = StateSandbox::new(&[
+        (
+            "minion.yaml",
+            "id: web-1\ndata_dir: TMP/data\npillar_roots: {base: [TMP/pillar]}\n\
+             file_roots: {base: [TMP/salt], prod: [TMP/prod]}",
+        ),
+        ("salt/in", "base"),
+        ("prod/in", "prod"),
+    ]);
+    let single =
+        format!("state.single file.managed {} source=salt://in", sandbox.path("out").display());
+
+    sandbox.assert_fails(&format!("{single} umask=999"), 1, &[r#"["Invalid umask: 999"]"#]);
+    sandbox.call(&format!("{single} __env__=prod"));
+
+    assert_eq!(sandbox.read("out"), "prod");
+}
