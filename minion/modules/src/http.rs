@@ -222,7 +222,10 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
     headers.retain(|name, _| !name.eq_ignore_ascii_case("User-Agent"));
     headers.insert("User-Agent".into(), agent.into());
     for (name, value) in &headers {
-        options.push(("header", format!("{name}: {}", python::text(value))));
+        // `curl` would drop a header without a value, unless it ends in a semicolon.
+        let value = python::text(value);
+        let header = if value.is_empty() { format!("{name};") } else { format!("{name}: {value}") };
+        options.push(("header", header));
     }
 
     if let Some(username) = args.text("username")? {
