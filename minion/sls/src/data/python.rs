@@ -33,6 +33,21 @@ pub fn printed(value: &Value) -> String {
     }
 }
 
+/// Formats `bytes` as a Python literal, in which each byte outside ASCII is a numeric escape.
+fn format_bytes(bytes: &[u8]) -> String {
+    let text: String = bytes.iter().copied().map(char::from).collect();
+
+    let mut literal = String::from("b");
+    for character in quoted(&text).chars() {
+        if character.is_ascii() {
+            literal.push(character);
+        } else {
+            literal.push_str(&format!("\\x{:02x}", u32::from(character)));
+        }
+    }
+    literal
+}
+
 /// Formats `value` as Python's `repr()` does. If `for_yaml` is set, a map's string values that
 /// contain a line break or a tab are written as JSON strings, which YAML can read back.
 fn format_repr(value: &Value, for_yaml: bool) -> String {
@@ -50,9 +65,7 @@ fn format_repr(value: &Value, for_yaml: bool) -> String {
         ValueKind::Bool => if value.is_true() { "True" } else { "False" }.into(),
         ValueKind::Number => format_number(value),
         ValueKind::String => quoted(value.as_str().unwrap_or_default()),
-        ValueKind::Bytes => {
-            format!("b{}", quoted(&String::from_utf8_lossy(value.as_bytes().unwrap_or_default())))
-        }
+        ValueKind::Bytes => format_bytes(value.as_bytes().unwrap_or_default()),
         ValueKind::Map if value.is_kwargs() || value.downcast_object_ref::<Map>().is_some() => {
             let format_entry = |(key, value): (Value, Value)| {
                 let text_to_json_quote =
