@@ -270,6 +270,10 @@ fn readdir(host: &Host, args: &Args) -> FunctionResult {
 
 fn readlink(host: &Host, args: &Args) -> FunctionResult {
     let path = path_arg(host, args)?;
+    if !path.starts_with('/') {
+        return Err(ArgumentError(format!("Path to link must be absolute: {path}")).into());
+    }
+
     let target = host
         .resolver()
         .locate(path.as_ref(), LastLink::Keep)

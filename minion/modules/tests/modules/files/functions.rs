@@ -107,6 +107,11 @@ fn some_failures_give_salts_value_with_a_failing_return_code() {
 }
 
 #[test]
+fn readlink_refuses_a_relative_path() {
+    Sandbox::new("ln -s a l").assert_call_fails("file.readlink l", "Path to link must be absolute");
+}
+
+#[test]
 fn line_returns_the_diff_or_false() {
     let host = Sandbox::new("echo a > f");
     let insert = "file.line /f b mode=insert after=a";
