@@ -411,9 +411,11 @@ impl Extraction {
         }
 
         changes["extracted_files"] = names;
-        Ok(StateResult::new(
-            format!("{} extracted to {}/", without_password(&self.origin.url), dir.display()),
-            changes,
-        ))
+        let mut comment =
+            format!("{} extracted to {}/", without_password(&self.origin.url), dir.display());
+        if let Some(limit) = super::trim_limit(args)? {
+            comment += &format!(". Output was trimmed to {limit} number of lines");
+        }
+        Ok(StateResult::new(comment, changes))
     }
 }

@@ -124,11 +124,15 @@ fn comma_separated(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentE
 ///
 /// `trim_output` is either a boolean or the maximum number of names. Zero means no limit.
 fn trim_names(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, ArgumentError> {
-    let limit = match args.get("trim_output").and_then(Value::as_bool) {
+    Ok(names.take(trim_limit(args)?.unwrap_or(usize::MAX)).collect())
+}
+
+/// Returns the number of names that the argument `trim_output` allows, if it sets a limit.
+fn trim_limit(args: &Args) -> Result<Option<usize>, ArgumentError> {
+    Ok(match args.get("trim_output").and_then(Value::as_bool) {
         Some(is_trimmed) => is_trimmed.then_some(TRIMMED_NAMES),
         None => args.integer("trim_output")?.filter(|limit| *limit > 0),
-    };
-    Ok(names.take(limit.unwrap_or(usize::MAX)).collect())
+    })
 }
 
 /// Returns the paths in the `sources` argument, with glob patterns expanded.

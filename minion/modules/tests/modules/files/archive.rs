@@ -133,6 +133,14 @@ fn zip_replaces_the_archive_and_returns_its_members() {
 }
 
 #[test]
+fn the_state_says_that_it_has_trimmed_its_output() {
+    let host = Sandbox::new("mkdir d; touch d/a d/b; tar -cf srv/a.tar d");
+    let arguments = json!({"name": "/out", "source": "salt://a.tar", "trim_output": 1});
+    let report = host.run("archive.extracted", &arguments, false);
+    assert!(report.comment.ends_with("Output was trimmed to 1 number of lines"), "{report:?}");
+}
+
+#[test]
 fn list_verifies_the_hash_of_an_archive() {
     let host = Sandbox::new("tar -cf a.tar srv");
     host.assert_call_fails(
