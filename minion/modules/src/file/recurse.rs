@@ -2,7 +2,7 @@
 //! a `file.directory`, `file.managed` or `file.symlink` state.
 
 use super::clean::{self, Patterns};
-use super::{absolute_path_arg, directory, managed, symlink};
+use super::{absolute_path_arg, directory, managed, paths, symlink};
 use crate::host::Source;
 use crate::{
     Args, ArgumentError, Change, CheckOutcome, CheckResult, FunctionError, Host, HostMut,
@@ -285,6 +285,8 @@ fn add_entries(
     let keeps_links = args.flag("keep_symlinks", false)?;
     let keeps_empty = args.flag("include_empty", false)?;
     entries.sort();
+    let source_dirs: BTreeSet<PathBuf> =
+        entries.iter().filter(|entry| entry.is_dir).map(|entry| dir.join(&entry.path)).collect();
 
     // The listing follows links. With `keep_symlinks`, what it found behind a link is never copied,
     // even if the link itself is skipped.
@@ -314,7 +316,18 @@ fn add_entries(
         }
 
         match entry.link.filter(|_| keeps_links) {
-            Some(target) => items.extend([(path, DesiredEntry::Link { target })]),
+            Some(target) => {
+                // Leave the link out if an earlier source has given its target another type.
+                let leads_to = paths::normalized(&path.parent().unwrap_or(dir).join(&target));
+                let has_other_type = match items.get(&leads_to) {
+                    Some(DesiredEntry::File { .. }) => entry.is_dir,
+                    Some(DesiredEntry::Directory) => !entry.is_dir,
+                    Some(DesiredEntry::Link { .. }) | None => false,
+                };
+                if !has_other_type {
+                    items.insert(path, DesiredEntry::Link { target });
+                }
+            }
             None if entry.is_dir => {
                 items.extend(keeps_empty.then_some((path, DesiredEntry::Directory)))
             }
@@ -327,7 +340,28 @@ fn add_entries(
         }
     }
 
+    // Removing one link can leave another without a target.
+    while !keeps_empty && let Some(link) = link_to_omitted_dir(items, dir, &source_dirs) {
+        items.remove(&link);
+    }
     Ok(())
+}
+
+/// Returns the path of a link in `items` that leads to one of `source_dirs` from which nothing is
+/// copied. As in Salt, the target is read relative to `dir`, wherever the link is.
+fn link_to_omitted_dir(
+    items: &DesiredEntries,
+    dir: &Path,
+    source_dirs: &BTreeSet<PathBuf>,
+) -> Option<PathBuf> {
+    items.iter().find_map(|(path, item)| {
+        let DesiredEntry::Link { target } = item else { return None };
+        let leads_to = paths::normalized(&dir.join(target));
+        let first_below = items.range(leads_to.clone()..).next();
+        let is_copied = first_below.is_some_and(|(next, _)| next.starts_with(&leads_to));
+        let is_omitted = !target.starts_with('/') && source_dirs.contains(&leads_to) && !is_copied;
+        is_omitted.then(|| path.clone())
+    })
 }
 
 /// Returns the paths inside `dir` that belong to the `file` states which this state requires.

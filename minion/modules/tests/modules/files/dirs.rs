@@ -151,6 +151,20 @@ fn files_behind_a_kept_link_are_not_merged() {
 }
 
 #[test]
+fn a_link_is_left_out_if_its_target_is_omitted_or_has_another_type() {
+    let host = Sandbox::new(
+        "cd srv; mkdir -p a b/empty b/t; touch a/t b/t/f b/f; cd b
+         ln -s empty one; ln -s one two; ln -s t other; ln -s f kept",
+    );
+    let sources = ["salt://a", "salt://b"];
+    host.assert_converges(
+        "file.recurse",
+        json!({"name": "/d", "source": sources, "merge": true, "keep_symlinks": true}),
+    );
+    assert_eq!(host.sh("echo d/*"), "d/f d/kept d/t");
+}
+
+#[test]
 fn an_entry_that_fails_does_not_stop_the_others() {
     let host = Sandbox::new("mkdir d srv/d; touch d/link srv/d/a srv/d/z; ln -s a srv/d/link");
     let tree = json!({"name": "/d", "source": "salt://d", "keep_symlinks": true});
