@@ -8,6 +8,19 @@ use crate::{Args, python};
 use saltern_wire::Value;
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
 
+/// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their `**kwargs` on to it.
+pub const COMMAND_ARGUMENTS: &[&str] = &[
+    "bg",
+    "clean_env",
+    "cwd",
+    "group",
+    "prepend_path",
+    "stdin",
+    "success_retcodes",
+    "success_stderr",
+    "success_stdout",
+];
+
 /// A feature of Salt that some built-in functions lack.
 #[derive(Clone, Copy)]
 pub struct Limit {

@@ -26,19 +26,6 @@ const LIMITS: &[&[Limit]] = &[
     crate::status::LIMITS,
 ];
 
-/// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their `**kwargs` on to it.
-pub(crate) const COMMAND_ARGUMENTS: &[&str] = &[
-    "bg",
-    "clean_env",
-    "cwd",
-    "group",
-    "prepend_path",
-    "stdin",
-    "success_retcodes",
-    "success_stderr",
-    "success_stdout",
-];
-
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.
 pub fn of_state(function: &StateFunction, arguments: &Map, lookup: Lookup<'_>) -> Vec<Unsupported> {
     let mut limits = all().filter(|limit| is_listed(limit.states, function.name)).peekable();

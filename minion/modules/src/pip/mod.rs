@@ -19,7 +19,7 @@ pub(crate) use functions::FUNCTIONS;
 pub(crate) use states::STATES;
 
 use crate::host::cannot;
-use crate::limits::COMMAND_ARGUMENTS;
+use crate::limit::COMMAND_ARGUMENTS;
 use crate::{Access, Args, ArgumentError, FunctionError, Host, Limit, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The features of Salt's `pkg` and `pkgrepo` modules that are not built in.
 
 use super::provider_of;
-use crate::limit::{Layer, Limit, Query, source_in_object_store};
+use crate::limit::{COMMAND_ARGUMENTS, Layer, Limit, Query, source_in_object_store};
 use crate::python;
 
 pub(crate) const LIMITS: &[Limit] = &[
@@ -64,7 +64,7 @@ fn argument_of_provider(query: &Query<'_>) -> Option<String> {
     let family = query.grain("os_family")?;
     let is_passed_on = |name: &str| match (family.as_str(), query.function) {
         ("Debian", "pkg.installed" | "pkg.latest" | "pkg.downloaded") => {
-            crate::limits::COMMAND_ARGUMENTS.contains(&name)
+            COMMAND_ARGUMENTS.contains(&name)
         }
         ("RedHat", "pkg.uptodate") => !DNF_UPGRADE_ARGUMENTS.split(' ').any(|known| known == name),
         ("RedHat", _) => name == "branch",

@@ -30,8 +30,7 @@ fn a_function_that_lacks_the_system_or_an_argument_needs_the_bridge() {
     // A template that needs the bridge cannot be rendered here, so its states remain unchecked.
     assess("{{ salt['pkg.version_cmp']('1', '2') }}", "{os_family: Gentoo}", UNKNOWN, &[provider]);
 
-    let serialize =
-        "/x: {file.serialize: [dataset: {a: b}, serializer_opts: [canonical: true]]}";
+    let serialize = "/x: {file.serialize: [dataset: {a: b}, serializer_opts: [canonical: true]]}";
     assess(serialize, "{}", BRIDGE, &["the option 'canonical' of the serializer 'yaml'"]);
 
     let archive = "/x: {archive.extracted: [source: 'salt://a.rar']}\n-- salt/a.rar";
