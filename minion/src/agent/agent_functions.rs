@@ -7,8 +7,10 @@
 use super::loop_handle::{LoopHandle, LoopRequest, stopping};
 use crate::config::MineFunction;
 use crate::executor::JobSpec;
+use crate::modules::limit::Layer;
 use crate::modules::{
-    Args, ArgumentError, Context, FunctionError, FunctionResult, Invocation, outcome, unavailable,
+    Args, ArgumentError, Context, FunctionError, FunctionResult, Invocation, limits, outcome,
+    unavailable,
 };
 use futures::FutureExt;
 use saltern_states::masters::{Relay, Request, Response};
@@ -108,27 +110,40 @@ fn is_available_for_mine(function: &str) -> bool {
     catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
 }
 
+/// Returns a feature that `call` requests, and that the built-in function lacks. Mine functions run without the pillar and without the bridge.
+fn unsupported_feature(options: &Map, context: &Context, call: &Invocation) -> Option<String> {
+    let lookup = |layer, key: &str| match layer {
+        Layer::Config => limits::find_nested(options, key),
+        Layer::Grains => limits::find_nested(&context.grains, key),
+        Layer::Pillar => None,
+    };
+    limits::of_call(call, &lookup).into_iter().next().map(|unsupported| unsupported.feature)
+}
+
 /// Runs one mine function and returns the value to publish, with its access restriction if it has
 /// one.
 ///
-/// Fails if the function is not available for the mine, fails itself, or returns a secret.
+/// Fails if the function is not available for the mine, reaches a limit, fails itself, or returns a secret.
 async fn evaluate(
     loop_handle: &LoopHandle,
     context: &Context,
     entry: &MineFunction,
 ) -> Result<Value, FunctionError> {
-    if !is_available_for_mine(&entry.function) {
-        return Err(FunctionError::Failed(format!(
-            "'{}' is not available for the mine.",
-            entry.function
-        )));
-    }
-
     let call = Invocation {
         function: entry.function.clone(),
         arguments: entry.arguments.clone(),
         keywords: entry.keywords.clone(),
     };
+
+    let feature = unsupported_feature(&loop_handle.states.options, context, &call);
+    if feature.is_some() || !is_available_for_mine(&entry.function) {
+        return Err(FunctionError::Failed(format!(
+            "'{}' is not available for the mine.{}",
+            entry.function,
+            feature.map(|feature| format!(" It lacks {feature}.")).unwrap_or_default()
+        )));
+    }
+
     let outcome = loop_handle.executor.call(context.clone(), call.into_indirect()).await;
 
     // Secrets in the value have been replaced by a mask. Other hosts would write that mask into
