@@ -263,7 +263,7 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
 fn is_placeholder(id: &MinionId) -> bool {
     let host = id.as_str().split('.').next().unwrap_or_default().trim_matches('-');
     matches!(
-        host,
+        host.to_ascii_lowercase().as_str(),
         "localhost" | "localhost4" | "localhost6" | "ip6-localhost" | "ip6-loopback" | "none"
     ) || id
         .as_str()

@@ -113,7 +113,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     // A new minion refuses to start with the id `localhost`. It exits with 75 (temporary failure)
     // if the id was detected, and with 78 (configuration error) if it was configured.
     shell.run(&format!(
-        "sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"
+        "sed -i '/^id:/d' {config} && rm -r {data} && hostname LocalHost.localdomain"
     ))?;
     shell.check_output(
         &format!("timeout 60 saltern-minion run -c {config}"),
@@ -129,15 +129,15 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     // A minion that has enrolled under its real host name keeps that id when the name is lost.
     shell.run("hostname App-01.example.com")?;
     fleet.start_minion(0)?;
-    shell.retry("saltern key accept app-01.example.com")?;
+    shell.retry("saltern key accept App-01.example.com")?;
     fleet.minions[0].process.take().context("it runs")?.kill();
     shell.run("hostname localhost")?;
     fleet.start_minion(0)?;
-    shell.retry("salt app-01.example.com test.ping")?;
+    shell.retry("salt App-01.example.com test.ping")?;
     shell.check_output(
         &format!("SALTERN_MINION_CONFIG={config} salt-call grains.get id"),
         0,
-        &["app-01.example.com"],
+        &["App-01.example.com"],
     )?;
     Ok(())
 }
