@@ -173,7 +173,8 @@ fn assert_pages_are_up_to_date(kind: Kind, index_introduction: &str) {
             }
 
             let short_name = &name[module.len() + 1..];
-            links.push(format!("[`{short_name}`]({module}.md#{module}{short_name})"));
+            let anchor = crate::markdown::anchor(name);
+            links.push(format!("[`{short_name}`]({module}.md{anchor})"));
         }
 
         assert!(sections.is_empty(), "{path} describes unknown functions: {:?}", sections.keys());
