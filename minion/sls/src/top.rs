@@ -210,9 +210,9 @@ pub(crate) fn render_top_files(
 }
 
 /// Returns the value of the option `name`, such as `match` or `order`, among the entries of a
-/// target in a top file.
+/// target in a top file. As in Salt, the last of several values wins.
 pub(crate) fn target_option(entries: &[Value], name: &str) -> Option<Value> {
-    entries.iter().find_map(|entry| get(entry, name))
+    entries.iter().rev().find_map(|entry| get(entry, name))
 }
 
 /// Returns the SLS files that `entries` lists if `target` matches the renderer's minion, and

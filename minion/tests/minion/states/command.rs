@@ -239,6 +239,18 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 }
 
 #[test]
+fn the_last_match_option_of_a_target_counts() {
+    let sandbox = StateSandbox::new(&[
+        ("salt/top.sls", "base: {'id:web-1': [match: glob, match: grain, a]}"),
+        ("salt/a.sls", "TMP/applied: file.touch"),
+    ]);
+
+    sandbox.start("state.apply").wait_with_output().expect("ended");
+
+    assert!(sandbox.path("applied").exists());
+}
+
+#[test]
 fn binary_data_reaches_a_file_from_the_pillar_and_from_the_state() {
     let sls = "
 TMP/from-pillar: {file.managed: [contents_pillar: 'kerberos:keytab']}
