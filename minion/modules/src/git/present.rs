@@ -34,7 +34,9 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         EARLY_ENTRIES.contains(&&*name) && (name == ".git") != is_bare
     };
-    let is_forced = !contents.iter().all(is_early);
+    // A damaged repository is never emptied. `git init` adds what is missing and keeps the rest.
+    let is_repository = if is_bare { has_head } else { host.is_dir(format!("{dir}/.git")) };
+    let is_forced = !is_repository && !contents.iter().all(is_early);
     if is_forced && (!args.flag("force", false)? || host.resolve(&dir).parent().is_none()) {
         return Err(FunctionError::Failed(format!(
             "Target '{dir}' exists, is non-empty, and is not a git repository: set force to empty it"

@@ -226,6 +226,15 @@ fn a_clone_follows_a_new_remote_with_another_history() {
 }
 
 #[test]
+fn a_damaged_repository_keeps_its_files_even_if_forced() {
+    let host = Sandbox::new("mkdir -p w/.git; echo mine > w/work");
+
+    host.assert_converges("git.present", json!({"name": "/w", "bare": false, "force": true}));
+
+    assert_eq!(host.sh("cat w/work"), "mine");
+}
+
+#[test]
 fn an_empty_repository_replaces_other_files_only_if_forced() {
     let host = Sandbox::new("mkdir d; touch d/x");
     let bare = json!({"name": "/d", "shared": 660});
