@@ -90,7 +90,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             "states_200_times_faster",
             salt_seconds / saltern_seconds,
             "x",
-            Some((LimitKind::AtLeast, 30.0)),
+            Some((LimitKind::AtLeast, 50.0)),
         );
     }
 
