@@ -98,9 +98,9 @@ impl Pillars {
         self.master.config.digest()
     }
 
-    /// Returns a digest of the current pillar revisions and node groups, without rendering anything.
-    /// Returns `None` if there are neither pillar files nor external sources, so that every pillar is
-    /// empty.
+    /// Returns a digest of the current pillar revisions and node groups, without rendering
+    /// anything. Returns `None` if there are neither pillar files nor external sources, so that
+    /// every pillar is empty.
     pub fn version(&self) -> Option<PillarVersion> {
         let revisions = self.master.tables().revisions();
         let has_pillar = !revisions.pillar.is_empty() || !self.master.config.external.is_empty();

@@ -195,7 +195,7 @@ impl RenderHost {
         if function.contains(',') || exclude_minion.is_some_and(|value| *value != false) {
             return Err(
                 "mine.get supports neither several functions nor exclude_minion in pillar \
-                        templates; call it once for each function, and filter its result"
+                 templates; call it once for each function, and filter its result"
                     .into(),
             );
         }

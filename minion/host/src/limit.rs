@@ -1,14 +1,21 @@
-//! The limits of built-in functions: arguments, options and systems that Salt supports, and that the built-in function of the same name does not.
+//! The limits of built-in functions: arguments, options and systems that Salt supports, and that
+//! the built-in function of the same name does not.
 //!
-//! A module declares its limits as data, beside its functions. They are evaluated before a function runs, and for states before the first state of the run. A call that reaches a limit goes to stock Salt if the bridge is enabled, and is refused otherwise. `saltern assess` evaluates the same limits (ADR 62).
+//! A module declares its limits as data, beside its functions. They are evaluated before a function
+//! runs, and for states before the first state of the run. A call that reaches a limit goes to
+//! stock Salt if the bridge is enabled, and is refused otherwise. `saltern assess` evaluates the
+//! same limits (ADR 62).
 //!
-//! **Invariant.** A limit depends only on the arguments, the grains, the pillar and the configuration. It cannot read the host, so it can be evaluated for another minion, and an earlier state of the run cannot change the answer.
+//! **Invariant.** A limit depends only on the arguments, the grains, the pillar and the
+//! configuration. It cannot read the host, so it can be evaluated for another minion, and an
+//! earlier state of the run cannot change the answer.
 
 use crate::{Args, python};
 use saltern_wire::Value;
 use saltern_wire::catalog::{self, Parameter, ParameterKind};
 
-/// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their `**kwargs` on to it.
+/// The arguments of `cmd.run_all` that change how a program runs. Some functions of Salt pass their
+/// `**kwargs` on to it.
 pub const COMMAND_ARGUMENTS: &[&str] = &[
     "bg",
     "clean_env",
@@ -52,7 +59,8 @@ pub enum Layer {
     Pillar,
 }
 
-/// A function that returns the value of a key in one [`Layer`], or `None` if the key is missing. A colon separates the levels of a nested key.
+/// A function that returns the value of a key in one [`Layer`], or `None` if the key is missing. A
+/// colon separates the levels of a nested key.
 pub type Lookup<'a> = &'a dyn Fn(Layer, &str) -> Option<Value>;
 
 /// A call whose limits are being evaluated.
@@ -61,7 +69,8 @@ pub struct Query<'a> {
     pub function: &'a str,
     /// The parameters of the function.
     pub parameters: &'a [Parameter],
-    /// The arguments of the call. They are not validated yet, and may include names that the function does not declare.
+    /// The arguments of the call. They are not validated yet, and may include names that the
+    /// function does not declare.
     pub args: &'a Args,
     /// The source of the minion's configuration, grains and pillar.
     pub lookup: Lookup<'a>,
@@ -77,22 +86,28 @@ pub struct Unsupported {
 }
 
 impl Limit {
-    /// Creates a limit that is reached if one of the arguments `names` has another value than its default. An argument without a declared default counts if it is not false or empty.
+    /// Creates a limit that is reached if one of the arguments `names` has another value than its
+    /// default. An argument without a declared default counts if it is not false or empty.
     pub const fn arguments(names: &'static [&'static str]) -> Self {
         Self::new(Rule::Arguments(names))
     }
 
-    /// Creates a limit that is reached if one of the options `names` has a true value in the configuration, the grains or the pillar. Use it where Salt calls `config.option` or `config.get`.
+    /// Creates a limit that is reached if one of the options `names` has a true value in the
+    /// configuration, the grains or the pillar. Use it where Salt calls `config.option` or
+    /// `config.get`.
     pub const fn options(names: &'static [&'static str]) -> Self {
         Self::new(Rule::Settings(&Layer::ALL, names))
     }
 
-    /// Creates a limit that is reached if one of the keys `names` has a true value in the configuration. Use it where Salt reads `__opts__`. Unlike [`Limit::options`], it does not need the pillar.
+    /// Creates a limit that is reached if one of the keys `names` has a true value in the
+    /// configuration. Use it where Salt reads `__opts__`. Unlike [`Limit::options`], it does not
+    /// need the pillar.
     pub const fn config(names: &'static [&'static str]) -> Self {
         Self::new(Rule::Settings(&[Layer::Config], names))
     }
 
-    /// Creates a limit that is reached if `check` returns a feature. The feature is a noun phrase that fits into "… is not built in".
+    /// Creates a limit that is reached if `check` returns a feature. The feature is a noun phrase
+    /// that fits into "… is not built in".
     pub const fn check(check: fn(&Query<'_>) -> Option<String>) -> Self {
         Self::new(Rule::Check(check))
     }
@@ -111,7 +126,8 @@ impl Limit {
         Self { functions, ..self }
     }
 
-    /// Refuses the call even if the bridge is enabled. `remedy` tells the operator what to do instead.
+    /// Refuses the call even if the bridge is enabled. `remedy` tells the operator what to do
+    /// instead.
     pub const fn never_bridged(self, remedy: &'static str) -> Self {
         Self { remedy: Some(remedy), ..self }
     }
@@ -159,12 +175,14 @@ impl Query<'_> {
         (self.lookup)(Layer::Grains, name)?.as_str().map(str::to_owned)
     }
 
-    /// Returns the option `name` from the configuration, the grains or the pillar, or `None` if none of them has it.
+    /// Returns the option `name` from the configuration, the grains or the pillar, or `None` if
+    /// none of them has it.
     pub fn option(&self, name: &str) -> Option<Value> {
         self.find_setting(&Layer::ALL, name).map(|(_, value)| value)
     }
 
-    /// Returns the argument `name` as Python would print it, or `None` if it is absent, false or empty.
+    /// Returns the argument `name` as Python would print it, or `None` if it is absent, false or
+    /// empty.
     pub fn text(&self, name: &str) -> Option<String> {
         self.args.non_empty(name).map(python::text)
     }
@@ -188,14 +206,16 @@ impl Query<'_> {
     }
 }
 
-/// Returns the template engine that the argument `template` names, unless it is Jinja. Use it with [`Limit::check`].
+/// Returns the template engine that the argument `template` names, unless it is Jinja. Use it with
+/// [`Limit::check`].
 pub fn other_template_engine(query: &Query<'_>) -> Option<String> {
     let takes_template = query.parameters.iter().any(|parameter| parameter.name == "template");
     let engine = query.text("template").filter(|engine| takes_template && engine != "jinja")?;
     Some(format!("the template engine '{engine}'"))
 }
 
-/// Returns the kind of object store, such as S3, that a source of the call is in. Use it with [`Limit::check`].
+/// Returns the kind of object store, such as S3, that a source of the call is in. Use it with
+/// [`Limit::check`].
 pub fn source_in_object_store(query: &Query<'_>) -> Option<String> {
     // Each of these arguments holds a URL, a list of URLs, or a list of mappings with one entry.
     let mut urls = Vec::new();

@@ -47,8 +47,8 @@ fn get_file(host: &HostMut, args: &Args) -> FunctionResult {
     Ok(copy(host, &source_file, &dest)?.into())
 }
 
-/// Implements `cp.get_template`, which renders a file with the extra keyword arguments as variables.
-/// An empty `dest` puts the result into the cache.
+/// Implements `cp.get_template`, which renders a file with the extra keyword arguments as
+/// variables. An empty `dest` puts the result into the cache.
 fn get_template(host: &HostMut, args: &Args) -> FunctionResult {
     let url = args.required_text("path")?;
     let args = args.clone().with_default("template", "jinja");

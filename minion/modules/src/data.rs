@@ -1,6 +1,7 @@
 //! The `data.*` functions, which keep a mapping on the minion's disk between jobs.
 //!
-//! Each change replaces the whole file. A lock on its directory keeps concurrent jobs from losing each other's changes.
+//! Each change replaces the whole file. A lock on its directory keeps concurrent jobs from losing
+//! each other's changes.
 
 use crate::host::{CACHE_DIR, Permissions, cannot};
 use crate::limit::Layer;

@@ -83,7 +83,8 @@ fn set(host: &Host, args: &Args) -> CheckResult {
 /// Checks the `debconf.set_file` state. As in Salt, every run loads the answers and reports no
 /// changes.
 fn set_file(host: &Host, args: &Args) -> CheckResult {
-    // Salt has no argument for the hash of this source. It looks for the source in `base`, whatever the state's environment is.
+    // Salt has no argument for the hash of this source. It looks for the source in `base`, whatever
+    // the state's environment is.
     let args = &args.clone().with("skip_verify", true).with("saltenv", "base");
     let source = ContentSource::new(args.required_text("source")?, args.clone())?;
     if let Some(problem) = source.missing_local_file(host) {

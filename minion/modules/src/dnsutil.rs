@@ -9,7 +9,8 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("dnsutil.AAAA", |host, args| look_up(host, args, "AAAA")),
 ];
 
-/// Returns the addresses in the DNS records of the type `record`. As in Salt, the program `dig` is preferred to the system's resolver.
+/// Returns the addresses in the DNS records of the type `record`. As in Salt, the program `dig` is
+/// preferred to the system's resolver.
 fn look_up(host: &Host, args: &Args, record: &str) -> FunctionResult {
     let name = args.required_text("host")?;
     let nameserver = args.text("nameserver")?;

@@ -1,6 +1,7 @@
 //! The `environ.*` functions and the state `environ.setenv`.
 //!
-//! They never change the environment of the process, which other threads read. A variable is recorded in the [`Host`], and reaches the programs that the same job starts later.
+//! They never change the environment of the process, which other threads read. A variable is
+//! recorded in the [`Host`], and reaches the programs that the same job starts later.
 
 use crate::limit::Limit;
 use crate::process::is_variable_name;
@@ -78,7 +79,8 @@ fn value_or_default(variables: &Map, args: &Args, key: &str) -> Value {
     variables.get(key).or(args.get("default")).cloned().unwrap_or_else(fallback)
 }
 
-/// Validates the `requested` variables. The value `False` gives an empty string, or removes the variable if the argument `false_unsets` is set.
+/// Validates the `requested` variables. The value `False` gives an empty string, or removes the
+/// variable if the argument `false_unsets` is set.
 fn assignments(args: &Args, requested: Map) -> Result<Assignments, FunctionError> {
     let false_unsets = args.flag("false_unsets", false)?;
     let mut assignments = Vec::new();
@@ -114,7 +116,8 @@ fn apply(host: &HostMut, assignments: Assignments) -> Value {
     Value::from_iter(assignments)
 }
 
-/// Checks `environ.setenv`. Commands do not inherit the environment of the process, so a variable counts as set only if this run has set it.
+/// Checks `environ.setenv`. Commands do not inherit the environment of the process, so a variable
+/// counts as set only if this run has set it.
 fn check_setenv(host: &Host, args: &Args) -> CheckResult {
     let requested = match args.get("value") {
         Some(Value::Object(requested)) => requested.clone(),

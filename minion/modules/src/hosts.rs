@@ -1,4 +1,6 @@
-//! The `host.*` states and the `hosts.*` functions, which manage names in hosts(5). As in Salt, adding a name rewrites the file with one line per address, and other edits change only the lines of their address.
+//! The `host.*` states and the `hosts.*` functions, which manage names in hosts(5). As in Salt,
+//! adding a name rewrites the file with one line per address, and other edits change only the lines
+//! of their address.
 
 use crate::validate::{checked_word, join_lines};
 use crate::{
@@ -108,7 +110,8 @@ fn names_of(host: &Host, address: &str) -> Result<Vec<String>, FunctionError> {
     Ok(entry_for(&mut parse(&read(host)?.1), address).names.clone())
 }
 
-/// Returns `text` without `name` in the lines of `address`. Those lines get Salt's layout for a removal, in which a space follows each name.
+/// Returns `text` without `name` in the lines of `address`. Those lines get Salt's layout for a
+/// removal, in which a space follows each name.
 fn without_name(text: &str, address: &str, name: &str) -> String {
     join_lines(text.lines().filter_map(|line| {
         let (words, comment) = line.split_once('#').unwrap_or((line, ""));
@@ -124,7 +127,8 @@ fn without_name(text: &str, address: &str, name: &str) -> String {
     }))
 }
 
-/// Returns `text` with `entry` in place of the first line of its address, and without the other lines of that address. If the address has no line yet, the entry is appended.
+/// Returns `text` with `entry` in place of the first line of its address, and without the other
+/// lines of that address. If the address has no line yet, the entry is appended.
 fn with_entry(text: &str, entry: Entry) -> String {
     let address = entry.address.clone();
     let mut new_line = entry.into_line();

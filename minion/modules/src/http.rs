@@ -1,6 +1,7 @@
 //! The function `http.query`, which sends one HTTP request with `curl`.
 //!
-//! **Invariant.** The URL, the headers, the credentials and the body never appear on a command line.
+//! **Invariant.** The URL, the headers, the credentials and the body never appear on a command
+//! line.
 
 use crate::host::cannot;
 use crate::limit::{Layer, Limit, Query};
@@ -47,9 +48,11 @@ pub(crate) const LIMITS: &[Limit] = &[
     Limit::check(changed_option).of_functions(&["http.query"]),
 ];
 
-/// The options of every request. The timeouts and the number of redirects are Salt's. Like Salt, `curl` ignores the proxies of the environment.
-const CURL_OPTIONS: &str = "--disable --silent --show-error --globoff --noproxy * --proto =http,https \
-                            --connect-timeout 20 --max-time 3600 --max-redirs 5 --config -";
+/// The options of every request. The timeouts and the number of redirects are Salt's. Like Salt,
+/// `curl` ignores the proxies of the environment.
+const CURL_OPTIONS: &str = "--disable --silent --show-error --globoff --noproxy * --proto \
+                            =http,https --connect-timeout 20 --max-time 3600 --max-redirs 5 \
+                            --config -";
 
 /// The size of the largest body, which bounds the memory of the job.
 const BODY_BYTES_MAX: u64 = 64 << 20;
@@ -105,7 +108,8 @@ impl Response {
         self.headers.get("Content-Type").and_then(Value::as_str).unwrap_or("application/json")
     }
 
-    /// Returns the body as text. Fails if it is not valid in its character set, or in UTF-8 if the response names none.
+    /// Returns the body as text. Fails if it is not valid in its character set, or in UTF-8 if the
+    /// response names none.
     fn text(&self) -> Result<String, FunctionError> {
         let content_type = self.content_type().to_ascii_lowercase();
         let charset = content_type
@@ -124,7 +128,8 @@ impl Response {
     }
 }
 
-/// Returns an option of Salt's HTTP client to which the configuration gives another value than its default.
+/// Returns an option of Salt's HTTP client to which the configuration gives another value than its
+/// default.
 fn changed_option(query: &Query<'_>) -> Option<String> {
     let defaults = [
         ("backend", "tornado"),
@@ -185,7 +190,8 @@ fn query(host: &Host, args: &Args) -> FunctionResult {
     Ok(to_value(&response, args)?.into())
 }
 
-/// Returns the configuration that makes `curl` send the request, and writes the request's body to `data_path`.
+/// Returns the configuration that makes `curl` send the request, and writes the request's body to
+/// `data_path`.
 fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, FunctionError> {
     let mut options = vec![("url", full_url(args)?)];
     let mut switches = Vec::new();
@@ -204,7 +210,8 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
         }
     }
 
-    // With `--request`, curl would repeat the method after a redirect that asks for GET. Such a request therefore follows no redirects.
+    // With `--request`, curl would repeat the method after a redirect that asks for GET. Such a
+    // request therefore follows no redirects.
     match (method, has_body) {
         ("GET", false) | ("POST", _) => switches.push("location"),
         ("HEAD", false) => switches.extend(["location", "head"]),
@@ -238,7 +245,8 @@ fn curl_config(args: &Args, method: &str, data_path: &Path) -> Result<String, Fu
 
     let mut config = switches.join("\n");
     for (name, value) in options {
-        // A line break would add headers to the request. In a header, `@` would name a file to read.
+        // A line break would add headers to the request. In a header, `@` would name a file to
+        // read.
         if value.contains(['\r', '\n', '\0']) || (name == "header" && value.starts_with('@')) {
             return Err(ArgumentError(format!(
                 "the {name} of the request contains a character that HTTP does not allow there"

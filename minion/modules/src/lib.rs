@@ -322,9 +322,11 @@ pub fn outcome(function: &str, result: FunctionResult, duration_ms: u64) -> Outc
     Outcome { kind: OutcomeKind::Finished, success: retcode == 0, retcode, value, duration_ms }
 }
 
-/// Turns a successful outcome into a failure if its value is a mapping whose `result` or `success` is false or empty.
+/// Turns a successful outcome into a failure if its value is a mapping whose `result` or `success`
+/// is false or empty.
 ///
-/// As in Salt, this applies only to jobs and to `salt-call`. Templates, states and the mine get such a mapping as ordinary data.
+/// As in Salt, this applies only to jobs and to `salt-call`. Templates, states and the mine get
+/// such a mapping as ordinary data.
 pub fn with_reported_failure(outcome: Outcome) -> Outcome {
     let is_false = |key: &str| outcome.value.get(key).is_some_and(|value| !python::is_true(value));
     if outcome.success && (is_false("result") || is_false("success")) {

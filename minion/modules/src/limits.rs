@@ -1,4 +1,6 @@
-//! Evaluates the [`Limit`]s of the built-in functions. This is the one answer to the question whether a built-in function can do what a call asks for. Jobs, templates, state runs and `saltern assess` all use it.
+//! Evaluates the [`Limit`]s of the built-in functions. This is the one answer to the question
+//! whether a built-in function can do what a call asks for. Jobs, templates, state runs and
+//! `saltern assess` all use it.
 
 use crate::limit::{Layer, Lookup, Query, Unsupported};
 use crate::{Args, FunctionResult, Host, Invocation, Limit, StateFunction};
@@ -39,7 +41,8 @@ pub fn of_state(function: &StateFunction, arguments: &Map, lookup: Lookup<'_>) -
     limits.flat_map(|limit| limit.evaluate(&query)).collect()
 }
 
-/// Returns the features that `call` requests, and that the built-in execution function lacks. The result is empty if the function is not built in.
+/// Returns the features that `call` requests, and that the built-in execution function lacks. The
+/// result is empty if the function is not built in.
 pub fn of_call(call: &Invocation, lookup: Lookup<'_>) -> Vec<Unsupported> {
     let limits = all().filter(|limit| is_listed(limit.functions, &call.function));
     let entry = exist_for(&call.function).then(|| catalog::find(&call.function));
@@ -50,12 +53,14 @@ pub fn of_call(call: &Invocation, lookup: Lookup<'_>) -> Vec<Unsupported> {
     limits.flat_map(|limit| limit.evaluate(&query)).collect()
 }
 
-/// Returns whether the execution function `function` has any limit. This is cheaper than [`of_call`], and needs no arguments.
+/// Returns whether the execution function `function` has any limit. This is cheaper than
+/// [`of_call`], and needs no arguments.
 pub fn exist_for(function: &str) -> bool {
     all().any(|limit| is_listed(limit.functions, function))
 }
 
-/// Passes `call` to stock Salt, or refuses it, if it reaches a limit on `host`. Returns `None` if the built-in function can run it.
+/// Passes `call` to stock Salt, or refuses it, if it reaches a limit on `host`. Returns `None` if
+/// the built-in function can run it.
 pub fn divert(host: &Host, call: &Invocation) -> Option<FunctionResult> {
     let lookup = |layer, key: &str| match layer {
         Layer::Grains => find_nested(&host.context.grains, key),

@@ -36,7 +36,8 @@ pub(super) const LIMITS: &[Limit] = &[
     Limit::check(unused_argument).of_states(&["module.*"]),
 ];
 
-/// Returns an argument of the state that would reach no function. Salt drops it too, unless its own function has more parameters than the built-in one, and we cannot tell these cases apart.
+/// Returns an argument of the state that would reach no function. Salt drops it too, unless its own
+/// function has more parameters than the built-in one, and we cannot tell these cases apart.
 fn unused_argument(query: &Query<'_>) -> Option<String> {
     let keys = || query.args.keywords().keys().filter(|key| *key != "returner");
     if keys().any(|key| key.contains('.')) {

@@ -1,4 +1,5 @@
-//! The `network.*` functions that report the host's interfaces, addresses and routes. The renderer implements those that only calculate, such as `network.calc_net`.
+//! The `network.*` functions that report the host's interfaces, addresses and routes. The renderer
+//! implements those that only calculate, such as `network.calc_net`.
 
 use super::{Args, ArgumentError, Context, Function, FunctionError, FunctionResult};
 use crate::grains::hostname;
@@ -75,7 +76,8 @@ fn hw_addr(_: &Context, args: &Args) -> FunctionResult {
     attribute(args, "/hwaddr")
 }
 
-/// Returns the part at the JSON `pointer` of the description of the interface `iface`, or an empty string if it has no such part. Fails if there is no such interface.
+/// Returns the part at the JSON `pointer` of the description of the interface `iface`, or an empty
+/// string if it has no such part. Fails if there is no such interface.
 fn attribute(args: &Args, pointer: &str) -> FunctionResult {
     let name = args.required_text("iface")?;
     let all = interfaces();
@@ -89,7 +91,8 @@ fn attribute(args: &Args, pointer: &str) -> FunctionResult {
     Ok(describe(interface).pointer(pointer).cloned().unwrap_or_else(|| json!("")).into())
 }
 
-/// Parses a network such as `10.0.0.0/8`, or a single address. Fails if host bits are set, because Salt finds no address in such a network.
+/// Parses a network such as `10.0.0.0/8`, or a single address. Fails if host bits are set, because
+/// Salt finds no address in such a network.
 fn parse_cidr(text: &str) -> Result<IpNet, ArgumentError> {
     let with_netmask = || {
         let (address, netmask) = text.split_once('/')?;
@@ -102,7 +105,8 @@ fn parse_cidr(text: &str) -> Result<IpNet, ArgumentError> {
     })
 }
 
-/// Implements `network.ip_addrs` and `network.ip_addrs6`, for the address family that `is_in_family` selects.
+/// Implements `network.ip_addrs` and `network.ip_addrs6`, for the address family that
+/// `is_in_family` selects.
 fn addresses(args: &Args, is_in_family: fn(&IpAddr) -> bool) -> FunctionResult {
     let include_loopback = args.flag("include_loopback", false)?;
     let cidr = args.non_empty_text("cidr")?.map(|text| parse_cidr(&text)).transpose()?;
@@ -134,7 +138,8 @@ fn addresses(args: &Args, is_in_family: fn(&IpAddr) -> bool) -> FunctionResult {
     Ok(json!(found).into())
 }
 
-/// Implements `network.subnets` and `network.subnets6`, for the address family that `is_in_family` selects.
+/// Implements `network.subnets` and `network.subnets6`, for the address family that `is_in_family`
+/// selects.
 fn subnets(args: &Args, is_in_family: fn(&IpAddr) -> bool) -> FunctionResult {
     let mut selected = interfaces();
     if args.get("interfaces").is_some() {

@@ -1,4 +1,5 @@
-//! The limits of the `slsutil.*` functions. The template renderer implements the functions themselves.
+//! The limits of the `slsutil.*` functions. The template renderer implements the functions
+//! themselves.
 
 use crate::file::limits::unsupported_serialization;
 use crate::limit::{Limit, Query};

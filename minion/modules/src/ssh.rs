@@ -1,6 +1,8 @@
-//! The `ssh.*` functions that read the key pairs of the host and its users, and the fingerprints of keys.
+//! The `ssh.*` functions that read the key pairs of the host and its users, and the fingerprints of
+//! keys.
 //!
-//! The functions for `authorized_keys` and `known_hosts` are beside their states, in [`crate::ssh_auth`] and [`crate::ssh_known_hosts`].
+//! The functions for `authorized_keys` and `known_hosts` are beside their states, in
+//! [`crate::ssh_auth`] and [`crate::ssh_known_hosts`].
 
 use crate::file::absolute_path_arg;
 use crate::source::Algorithm;
@@ -16,7 +18,8 @@ const USER_KEY_FILES: [&str; 4] = ["id_rsa", "id_dsa", "id_ecdsa", "id_ed25519"]
 pub(crate) const FUNCTIONS: &[Function] =
     &[Function::reads("ssh.host_keys", host_keys), Function::reads("ssh.user_keys", user_keys)];
 
-/// Returns the hash function that the argument `fingerprint_hash_type` names, which defaults to SHA-256.
+/// Returns the hash function that the argument `fingerprint_hash_type` names, which defaults to
+/// SHA-256.
 ///
 /// Fails if the hash is not supported.
 pub(crate) fn fingerprint_algorithm(args: &Args) -> Result<Algorithm, ArgumentError> {
@@ -26,7 +29,8 @@ pub(crate) fn fingerprint_algorithm(args: &Args) -> Result<Algorithm, ArgumentEr
     })
 }
 
-/// Returns the fingerprint of a public key in Salt's format, which is pairs of hexadecimal digits with colons between them. Returns `None` if `key` is not Base64.
+/// Returns the fingerprint of a public key in Salt's format, which is pairs of hexadecimal digits
+/// with colons between them. Returns `None` if `key` is not Base64.
 pub(crate) fn fingerprint(key: &str, algorithm: Algorithm) -> Option<String> {
     let bytes = BASE64_STANDARD.decode(key).ok()?;
     let digits = (algorithm.digest)(&mut bytes.as_slice()).ok()?;

@@ -1,4 +1,5 @@
-//! The `ssh_auth.*` states and the `ssh.*` functions that manage the keys in a user's `authorized_keys`.
+//! The `ssh_auth.*` states and the `ssh.*` functions that manage the keys in a user's
+//! `authorized_keys`.
 //!
 //! **Invariant.** Lines that a state does not manage are preserved byte for byte.
 
@@ -118,7 +119,8 @@ fn auth_keys(host: &Host, args: &Args) -> FunctionResult {
     Ok(by_user.into())
 }
 
-/// Implements `ssh.set_auth_key` and `ssh.set_auth_key_from_file`. As in Salt, a missing user or an invalid key gives a word and no error, but the job fails.
+/// Implements `ssh.set_auth_key` and `ssh.set_auth_key_from_file`. As in Salt, a missing user or an
+/// invalid key gives a word and no error, but the job fails.
 fn set_keys(host: &HostMut, args: &Args) -> FunctionResult {
     let refuse = |word: &str| Ok(FunctionOutput { value: json!(word), retcode: 1 });
 

@@ -1,5 +1,5 @@
-//! The `ssh_known_hosts.*` states and the `ssh.*` functions that manage host keys in a user's or the system's
-//! `known_hosts`.
+//! The `ssh_known_hosts.*` states and the `ssh.*` functions that manage host keys in a user's or
+//! the system's `known_hosts`.
 //!
 //! **Invariants.** If a fingerprint is given, only the scanned key with that fingerprint is stored.
 //! A user's file is read and written as that user, so the user gains nothing by replacing it with a
@@ -122,7 +122,8 @@ fn hash_hostname(hostname: &str, salt: &[u8]) -> String {
     )
 }
 
-/// Hashes `hostname` for the line of `key`. The salt only has to be unique, not secret. OpenSSH expects 20 bytes.
+/// Hashes `hostname` for the line of `key`. The salt only has to be unique, not secret. OpenSSH
+/// expects 20 bytes.
 fn hash_with_new_salt(host: &Host, hostname: &str, key: &str) -> String {
     let seed = format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros());
     hash_hostname(hostname, &blake3::hash(seed.as_bytes()).as_bytes()[..20])

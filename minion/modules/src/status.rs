@@ -41,7 +41,8 @@ fn read(path: &str) -> Result<String, FunctionError> {
         .map_err(|error| FunctionError::Failed(format!("cannot read {path}: {error}")))
 }
 
-/// Implements `status.diskusage`: returns the total and available bytes for the given paths and types of file system, or for all mounts if none are given.
+/// Implements `status.diskusage`: returns the total and available bytes for the given paths and
+/// types of file system, or for all mounts if none are given.
 fn diskusage(_: &Context, args: &Args) -> FunctionResult {
     let (requested, mut types): (Vec<String>, Vec<String>) =
         args.rest_texts()?.into_iter().partition(|word| word.starts_with('/'));
@@ -154,7 +155,8 @@ fn procs(_: &Context, _: &Args) -> FunctionResult {
     Ok(Value::Object(processes).into())
 }
 
-/// Implements `status.pid`: returns the PIDs of the processes whose line in the output of `ps` matches a regular expression, one on each line.
+/// Implements `status.pid`: returns the PIDs of the processes whose line in the output of `ps`
+/// matches a regular expression, one on each line.
 fn pid(host: &Host, args: &Args) -> FunctionResult {
     let pattern = Regex::new(&args.required_text("sig")?)?;
     let own = std::process::id().to_string();
@@ -162,7 +164,8 @@ fn pid(host: &Host, args: &Args) -> FunctionResult {
     let listing = host.output(&host.tool(PS_COMMAND))?;
     let mut pids = Vec::new();
     for line in listing.lines().skip(1) {
-        // The columns begin with the user, the PID and the parent's PID. Leave out this process and `ps` itself.
+        // The columns begin with the user, the PID and the parent's PID. Leave out this process and
+        // `ps` itself.
         let ids: Vec<&str> = line.split_whitespace().skip(1).take(2).collect();
         if !ids.contains(&own.as_str()) && pattern.is_match(line)? {
             pids.extend(ids.first().copied());

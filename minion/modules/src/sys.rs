@@ -1,6 +1,7 @@
 //! The `sys.*` functions, which list and document the execution and state functions of this minion.
 //!
-//! If the bridge is enabled, stock Salt answers the same call, and its answer is merged with ours. A function that both have is described as the built-in one, because that is the one that runs.
+//! If the bridge is enabled, stock Salt answers the same call, and its answer is merged with ours.
+//! A function that both have is described as the built-in one, because that is the one that runs.
 
 use super::{Args, Function, FunctionError, FunctionResult, Host, Invocation, all_states};
 use crate::documentation::Kind;
@@ -37,7 +38,8 @@ fn module_of(function: &str) -> &str {
     function.split('.').next().unwrap_or(function)
 }
 
-/// Returns whether the function `name` is selected by `filters`, which are names of modules, or globs for names of functions. An empty list selects every function.
+/// Returns whether the function `name` is selected by `filters`, which are names of modules, or
+/// globs for names of functions. An empty list selects every function.
 fn is_selected(name: &str, filters: &[String]) -> bool {
     let selects = |filter: &String| {
         module_of(name) == filter.trim_end_matches('.') || Glob::new(filter).matches(name)
@@ -45,7 +47,9 @@ fn is_selected(name: &str, filters: &[String]) -> bool {
     filters.is_empty() || filters.iter().any(selects)
 }
 
-/// Returns stock Salt's answer to a call with the arguments `filters`, or null if the bridge is disabled. `functions` names the function to call for execution functions, and the one for states.
+/// Returns stock Salt's answer to a call with the arguments `filters`, or null if the bridge is
+/// disabled. `functions` names the function to call for execution functions, and the one for
+/// states.
 ///
 /// Fails if the bridge is enabled and Salt does not answer.
 fn ask_salt(
@@ -104,7 +108,8 @@ fn merge<'a>(built_in: impl Iterator<Item = (&'a str, Value)>, bridged: &Value) 
     merged.into_iter().collect()
 }
 
-/// Implements `sys.doc` and `sys.state_doc`. Fails if no function is selected, because an empty result would look like success.
+/// Implements `sys.doc` and `sys.state_doc`. Fails if no function is selected, because an empty
+/// result would look like success.
 fn doc(host: &Host, args: &Args, kind: Kind) -> FunctionResult {
     let filters = args.rest_texts()?;
     let bridged = ask_salt(host, kind, ["sys.doc", "sys.state_doc"], &filters)?;

@@ -85,7 +85,8 @@ fn set_name(host: &HostMut, args: &Args) -> FunctionResult {
     host.write("/etc/hostname", name + "\n", 0o644).map(|()| json!(true).into())
 }
 
-/// Replaces each line of the file `path`, including its line break, by the result of `edit`. A file that would not change is not written.
+/// Replaces each line of the file `path`, including its line break, by the result of `edit`. A file
+/// that would not change is not written.
 fn edit_lines(
     host: &HostMut,
     path: &str,

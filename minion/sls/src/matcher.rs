@@ -1,8 +1,8 @@
 //! Matches the targets of top files and of the `match` functions against the minion of a rendering.
 //!
-//! The rules are those of `saltern_wire::target`. The minion chooses the grains that are matched, so
-//! it could make a match expensive. Each target therefore has a budget of steps, and exceeding it is
-//! an error.
+//! The rules are those of `saltern_wire::target`. The minion chooses the grains that are matched,
+//! so it could make a match expensive. Each target therefore has a budget of steps, and exceeding
+//! it is an error.
 
 use crate::data::{Value, to_json};
 use ipnet::IpNet;
@@ -40,7 +40,8 @@ impl Matcher<'_> {
         Ok(compiled.matches_own_data(&self.id, &grains, &pillar, &mut budget)?)
     }
 
-    /// Compiles `target` with this minion's node groups. Fails if it is invalid or exceeds `budget`.
+    /// Compiles `target` with this minion's node groups. Fails if it is invalid or exceeds
+    /// `budget`.
     pub(crate) fn compile(
         &self,
         kind: &str,

@@ -1,6 +1,9 @@
-//! The keys of Salt's configuration that the minion's own options do not have, as templates see them in `opts` and through `config.get`.
+//! The keys of Salt's configuration that the minion's own options do not have, as templates see
+//! them in `opts` and through `config.get`.
 //!
-//! Salt's `opts` has a default for several hundred keys, so a template never gets its own default for one of them. Here, such a key either has the value that describes Saltern's behaviour, or reading it is an error.
+//! Salt's `opts` has a default for several hundred keys, so a template never gets its own default
+//! for one of them. Here, such a key either has the value that describes Saltern's behaviour, or
+//! reading it is an error.
 
 use crate::data::{Value, from_json, template_error};
 use saltern_wire::Value as Json;
@@ -8,7 +11,8 @@ use serde_json::json;
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-/// The keys that configure parts of Salt that Saltern does not have, such as its transport, its module loader and its own directories.
+/// The keys that configure parts of Salt that Saltern does not have, such as its transport, its
+/// module loader and its own directories.
 const UNSUPPORTED: &str = "\
     __cachedir acceptance_wait_time acceptance_wait_time_max always_verify_signature
     append_minionid_config_dirs auth_retries auth_safemode auth_timeout auth_tries auto_accept
@@ -87,7 +91,8 @@ const FIXED: &str = r#"{
 
 static FIXED_VALUES: LazyLock<Json> = LazyLock::new(|| FIXED.parse().unwrap_or_else(|_| json!({})));
 
-/// Returns whether `name` is a key of Salt's configuration that has no value here, unless `salt_options` gives it one.
+/// Returns whether `name` is a key of Salt's configuration that has no value here, unless
+/// `salt_options` gives it one.
 fn is_unsupported_option(name: &str) -> bool {
     static NAMES: LazyLock<HashSet<&str>> =
         LazyLock::new(|| UNSUPPORTED.split_whitespace().collect());
@@ -99,7 +104,8 @@ pub(crate) fn fixed() -> Value {
     from_json(&FIXED_VALUES, false)
 }
 
-/// Returns the value of the option `name` if the minion does not set it, or `None` if Salt has no such key either. Fails if the option is unsupported.
+/// Returns the value of the option `name` if the minion does not set it, or `None` if Salt has no
+/// such key either. Fails if the option is unsupported.
 pub(crate) fn default_of(name: &str) -> Option<Result<Value, minijinja::Error>> {
     if is_unsupported_option(name) {
         return Some(Err(unsupported(name)));
@@ -110,7 +116,8 @@ pub(crate) fn default_of(name: &str) -> Option<Result<Value, minijinja::Error>> 
 /// Returns the error for a template that reads the unsupported option `name`.
 fn unsupported(name: &str) -> minijinja::Error {
     template_error(format!(
-        "Salt's option '{name}' has no meaning in Saltern; remove it from the template, or give it a value under salt_options in the minion's configuration"
+        "Salt's option '{name}' has no meaning in Saltern; remove it from the template, or give it \
+         a value under salt_options in the minion's configuration"
     ))
 }
 

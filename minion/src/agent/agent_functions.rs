@@ -110,7 +110,8 @@ fn is_available_for_mine(function: &str) -> bool {
     catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
 }
 
-/// Returns a feature that `call` requests, and that the built-in function lacks. Mine functions run without the pillar and without the bridge.
+/// Returns a feature that `call` requests, and that the built-in function lacks. Mine functions run
+/// without the pillar and without the bridge.
 fn unsupported_feature(options: &Map, context: &Context, call: &Invocation) -> Option<String> {
     let lookup = |layer, key: &str| match layer {
         Layer::Config => limits::find_nested(options, key),
@@ -123,7 +124,8 @@ fn unsupported_feature(options: &Map, context: &Context, call: &Invocation) -> O
 /// Runs one mine function and returns the value to publish, with its access restriction if it has
 /// one.
 ///
-/// Fails if the function is not available for the mine, reaches a limit, fails itself, or returns a secret.
+/// Fails if the function is not available for the mine, reaches a limit, fails itself, or returns a
+/// secret.
 async fn evaluate(
     loop_handle: &LoopHandle,
     context: &Context,
@@ -392,8 +394,8 @@ async fn is_running(loop_handle: &LoopHandle, args: &Args) -> FunctionResult {
     Ok(Value::Array(matching.map(describe).collect()).into())
 }
 
-/// Implements `saltutil.kill_all_jobs` and `saltutil.term_all_jobs`. Jobs of these two functions are
-/// spared, so that the call does not kill itself.
+/// Implements `saltutil.kill_all_jobs` and `saltutil.term_all_jobs`. Jobs of these two functions
+/// are spared, so that the call does not kill itself.
 ///
 /// Fails if a job cannot be killed, after it has tried all of them.
 async fn kill_all_jobs(loop_handle: &LoopHandle) -> FunctionResult {
@@ -449,7 +451,8 @@ async fn refresh_grains(loop_handle: &LoopHandle) -> FunctionResult {
 
 /// Implements the functions that set grains. Returns when the masters have committed the change.
 ///
-/// The agent's loop computes the change, so that concurrent calls of `grains.append` do not overwrite each other.
+/// The agent's loop computes the change, so that concurrent calls of `grains.append` do not
+/// overwrite each other.
 async fn edit_grains(loop_handle: &LoopHandle, function: &str, args: &Args) -> FunctionResult {
     let (committed, commit) = tokio::sync::oneshot::channel();
     let function = function.to_owned();

@@ -473,7 +473,8 @@ impl AgentCore {
                 self.calls.refusal_period = None;
                 self.handle_invalid(purpose, &reason);
 
-                // These refusals are temporary. Queue the payload again, and wait before the next call.
+                // These refusals are temporary. Queue the payload again, and wait before the next
+                // call.
             }
             Err(refusal @ (CallError::NoQuorum | CallError::Unknown | CallError::NotAccepted)) => {
                 tracing::debug!(%refusal, "master temporarily refused a request; retrying");

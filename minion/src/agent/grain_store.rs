@@ -112,7 +112,8 @@ impl GrainStore {
         self.waiters.push(waiter);
     }
 
-    /// Runs `function`, which sets grains, stores the change on disk and returns the function's value. `waiter` is notified when the masters have committed the change.
+    /// Runs `function`, which sets grains, stores the change on disk and returns the function's
+    /// value. `waiter` is notified when the masters have committed the change.
     ///
     /// Fails if an argument is invalid, or if the grains would be too large or cannot be stored.
     pub(super) fn edit(
@@ -141,7 +142,8 @@ impl GrainStore {
         Ok(edit.returned)
     }
 
-    /// Reads the assigned grains again, because `salt-call --local` may have changed their file. The known ones stay if the file cannot be read.
+    /// Reads the assigned grains again, because `salt-call --local` may have changed their file.
+    /// The known ones stay if the file cannot be read.
     fn reload_assigned(&mut self) {
         if let Ok(assigned) = self.dir.grains() {
             self.assigned = assigned;

@@ -46,7 +46,8 @@ fn unsupported_option(options: &Map) -> Option<&String> {
     options.iter().find(|(name, value)| is_unsupported(name, value)).map(|(name, _)| name)
 }
 
-/// Salt's options that change how grains and pillar are collected and that Saltern does not obey, each with the truth of its default.
+/// Salt's options that change how grains and pillar are collected and that Saltern does not obey,
+/// each with the truth of its default.
 const FIXED_SALT_OPTIONS: [(&str, bool); 8] = [
     ("append_domain", false),
     ("enable_fqdns_grains", false),

@@ -15,16 +15,20 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge && catalog::find(function).is_none() && can_run_in_salt(function)
 }
 
-/// Returns whether stock Salt may run a call of the built-in `function` that reaches one of its limits.
+/// Returns whether stock Salt may run a call of the built-in `function` that reaches one of its
+/// limits.
 ///
-/// Shadow mode allows a function because its built-in version changes nothing, which says nothing about Salt's version. In the same way, the permission for a function in a sensitive module covers only its built-in version.
+/// Shadow mode allows a function because its built-in version changes nothing, which says nothing
+/// about Salt's version. In the same way, the permission for a function in a sensitive module
+/// covers only its built-in version.
 pub fn may_fall_back_on_salt(settings: &SaltSettings, function: &str) -> bool {
     !settings.shadow && !catalog::is_in_sensitive_module(function) && can_run_in_salt(function)
 }
 
 /// Returns whether the bridge can run `function` as a job.
 ///
-/// Salt's `state.*` would run states outside the minion's run lock, beside another run. `__filter__.*` stands for Jinja filters, which are not functions.
+/// Salt's `state.*` would run states outside the minion's run lock, beside another run.
+/// `__filter__.*` stands for Jinja filters, which are not functions.
 fn can_run_in_salt(function: &str) -> bool {
     !saltern_bridge::needs_daemons(function)
         && function

@@ -394,7 +394,8 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
     );
 }
 
-/// A shell script that prints the return of the call `$CALL`, first from stock Salt and then from the program `$OURS`.
+/// A shell script that prints the return of the call `$CALL`, first from stock Salt and then from
+/// the program `$OURS`.
 const CALL_BOTH: &str = "echo @; $SALT_CALL --local --id web-1 --out json $CALL; \
                          echo @; $OURS call --id web-1 --data-dir /run/ours -o json $CALL";
 
@@ -411,7 +412,8 @@ fn pairs_of_returns(output: &[u8]) -> Vec<[Value; 2]> {
     returns.chunks(2).map(|pair| [pair[0].clone(), pair[1].clone()]).collect()
 }
 
-/// Runs the shell script `prepare` in private namespaces with a writable copy of `/etc`. Then returns what both engines return there for each of `calls`.
+/// Runs the shell script `prepare` in private namespaces with a writable copy of `/etc`. Then
+/// returns what both engines return there for each of `calls`.
 fn call_both_in_namespaces(prepare: &str, calls: &[&str]) -> Vec<[Value; 2]> {
     let setup = Command::new(salt_reference_path("setup")).output().expect("runs");
     let python = PathBuf::from(String::from_utf8_lossy(&setup.stdout).trim());

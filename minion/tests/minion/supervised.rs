@@ -110,7 +110,9 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
         let minion = start_minion(&cluster, config).await;
         let waits = root.path().join("waits");
         let sls = format!(
-            "quiet: test.nop\nchanged: test.succeed_with_changes\nfailed: test.fail_without_changes\n\
+            "quiet: test.nop\n\
+             changed: test.succeed_with_changes\n\
+             failed: test.fail_without_changes\n\
              endless: {{cmd.run: [name: 'touch {}; sleep 600', order: last]}}",
             waits.display()
         );

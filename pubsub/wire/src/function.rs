@@ -258,8 +258,8 @@ impl Invocation {
     }
 }
 
-/// Returns whether `word`, the value of the keyword `name`, is the content of a file that must not be
-/// parsed as a list or mapping.
+/// Returns whether `word`, the value of the keyword `name`, is the content of a file that must not
+/// be parsed as a list or mapping.
 ///
 /// This is the case for `state.single … contents=` with JSON or a section of an INI file. A list of
 /// lines can still be passed as a JSON array.

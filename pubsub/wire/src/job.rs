@@ -43,8 +43,8 @@ pub struct Job {
     /// whenever it runs the job and whichever master it is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
-    /// The version of the pillar when the job was submitted, or `None` if the cluster had no pillar.
-    /// A minion that has already checked this version for a blackout need not ask a master.
+    /// The version of the pillar when the job was submitted, or `None` if the cluster had no
+    /// pillar. A minion that has already checked this version for a blackout need not ask a master.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pillar_version: Option<crate::pillar::PillarVersion>,
     /// The target expression as the operator wrote it.

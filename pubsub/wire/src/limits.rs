@@ -92,8 +92,8 @@ pub const TARGET_MEMORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// recursive.
 pub const TARGET_DEPTH_MAX: usize = 32;
 
-/// The maximum size of all node groups together, as JSON, in bytes. Every state job carries them, so
-/// they must leave room for its arguments within [`JOB_BYTES_MAX`].
+/// The maximum size of all node groups together, as JSON, in bytes. Every state job carries them,
+/// so they must leave room for its arguments within [`JOB_BYTES_MAX`].
 pub const NODEGROUPS_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum size of a message between two masters, in bytes. It fits many log entries of the

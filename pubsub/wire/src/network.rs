@@ -1,4 +1,5 @@
-//! Classifies IP addresses as Python's module `ipaddress` does, for templates and for execution functions.
+//! Classifies IP addresses as Python's module `ipaddress` does, for templates and for execution
+//! functions.
 
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -21,7 +22,8 @@ static PRIVATE_EXCEPTIONS: LazyLock<Vec<IpNet>> = LazyLock::new(|| {
     )
 });
 
-/// Returns whether `address` is not globally reachable. An IPv4-mapped address counts as its IPv4 address.
+/// Returns whether `address` is not globally reachable. An IPv4-mapped address counts as its IPv4
+/// address.
 pub fn is_private(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_in = |networks: &[IpNet]| networks.iter().any(|net| net.contains(&address));

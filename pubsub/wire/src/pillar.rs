@@ -99,7 +99,8 @@ pub struct PillarControls {
     pub unsupported: Vec<String>,
 }
 
-/// The settings that restrict the command lines of jobs. Each is a list of globs, or null if it is not set.
+/// The settings that restrict the command lines of jobs. Each is a list of globs, or null if it is
+/// not set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CommandGlobs {

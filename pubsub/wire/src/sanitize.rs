@@ -1,6 +1,8 @@
-//! Hides the grains that identify a host, for the argument `sanitize` of `grains.item` and `grains.items`.
+//! Hides the grains that identify a host, for the argument `sanitize` of `grains.item` and
+//! `grains.items`.
 
-/// Returns the text that replaces `value` as the grain `name`, or `None` if that grain stays as it is.
+/// Returns the text that replaces `value` as the grain `name`, or `None` if that grain stays as it
+/// is.
 pub fn grain(name: &str, value: &str) -> Option<String> {
     Some(match name {
         "host" | "localhost" | "nodename" => "MINION".into(),

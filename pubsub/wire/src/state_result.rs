@@ -72,8 +72,8 @@ impl StateResult {
 /// `results` has that form. Which states ran, changed something or failed stays visible.
 ///
 /// Each string is cut to `bytes_max` bytes and says how much is missing. The changes of a state are
-/// replaced as a whole if they still have more than ten times that size. Mask secrets first, because
-/// a part of a secret is not recognised.
+/// replaced as a whole if they still have more than ten times that size. Mask secrets first,
+/// because a part of a secret is not recognised.
 pub fn shorten_details(results: &mut Value, bytes_max: usize) -> bool {
     let is_state = |(tag, entry): (&String, &Value)| {
         tag.contains("_|-") && entry.get("result").is_some() && entry.get("changes").is_some()

@@ -113,8 +113,8 @@ fn submit(
     Ok(Some(record))
 }
 
-/// Checks that the `minions` can be accepted together. Fails with `Invalid` if an id differs only in
-/// case from that of an accepted minion, or from another one in `minions`.
+/// Checks that the `minions` can be accepted together. Fails with `Invalid` if an id differs only
+/// in case from that of an accepted minion, or from another one in `minions`.
 pub(super) fn check_spellings<'a>(
     index: &'a Index,
     minions: impl IntoIterator<Item = &'a MinionId>,

@@ -98,7 +98,8 @@ impl Host {
         self.context.grains.get(name).and_then(Value::as_str)
     }
 
-    /// Returns the current grains. Unlike those of the context, they include the changes that earlier states of this run have made.
+    /// Returns the current grains. Unlike those of the context, they include the changes that
+    /// earlier states of this run have made.
     ///
     /// Fails if the pillar of the run cannot be loaded.
     pub fn grains(&self) -> Result<saltern_wire::Map, FunctionError> {

@@ -48,12 +48,15 @@ pub trait Tree {
     /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
     fn call(&self, call: &Invocation) -> Option<FunctionResult>;
 
-    /// Returns the value of `key` in the minion's configuration, grains or pillar, or `None` if it is missing. A colon separates the levels of a nested key.
+    /// Returns the value of `key` in the minion's configuration, grains or pillar, or `None` if it
+    /// is missing. A colon separates the levels of a nested key.
     fn setting(&self, _layer: Layer, _key: &str) -> Option<Value> {
         None
     }
 
-    /// Runs a call of a function such as `sys.doc` in stock Salt, and returns its list or mapping of functions. Those that cannot be used through the bridge are left out. `of_states` is whether they are state functions.
+    /// Runs a call of a function such as `sys.doc` in stock Salt, and returns its list or mapping
+    /// of functions. Those that cannot be used through the bridge are left out. `of_states` is
+    /// whether they are state functions.
     ///
     /// Returns `None` if the bridge is disabled.
     fn describe_salt(
@@ -66,7 +69,8 @@ pub trait Tree {
 
     /// Runs `call` in stock Salt, because the built-in function lacks a feature that it requests.
     ///
-    /// Fails with a message that names the feature if stock Salt is not available or must not run the call.
+    /// Fails with a message that names the feature if stock Salt is not available or must not run
+    /// the call.
     fn call_unsupported(&self, _call: &Invocation, unsupported: &Unsupported) -> FunctionResult {
         Err(FunctionError::Failed(format!("{} is not built in", unsupported.feature)))
     }

@@ -233,9 +233,9 @@ impl ContentSource {
         })
     }
 
-    /// Verifies the file `signed` with `gpg` or `openssl`. The state argument called `argument` holds the URL of
-    /// a detached signature, or `True` for a signature inside the file. Does nothing if that
-    /// argument is not set.
+    /// Verifies the file `signed` with `gpg` or `openssl`. The state argument called `argument`
+    /// holds the URL of a detached signature, or `True` for a signature inside the file. Does
+    /// nothing if that argument is not set.
     fn check_signature(
         &self,
         host: &Host,

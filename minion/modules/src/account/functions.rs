@@ -78,7 +78,8 @@ pub(super) fn run(host: &HostMut, program: &Program) -> FunctionResult {
     Ok(output.checked().map_or_else(|error| failure(&error), |_| json!(true).into()))
 }
 
-/// Logs `error` and returns `False`, as Salt does, so that a template can test the result. The job fails.
+/// Logs `error` and returns `False`, as Salt does, so that a template can test the result. The job
+/// fails.
 fn failure(error: &impl std::fmt::Display) -> FunctionOutput {
     tracing::error!(%error, "cannot change the account");
     FunctionOutput { value: json!(false), retcode: 1 }

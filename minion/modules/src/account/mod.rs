@@ -1,5 +1,5 @@
-//! The `user.*`, `group.*` and `shadow.*` functions and states, which change accounts with the programs of
-//! shadow-utils.
+//! The `user.*`, `group.*` and `shadow.*` functions and states, which change accounts with the
+//! programs of shadow-utils.
 //!
 //! **Invariants.** The host's files are read first, and its name service is only queried for
 //! accounts that are not in them. A password or password hash never appears on a command line.

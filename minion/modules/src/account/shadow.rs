@@ -66,7 +66,8 @@ fn set_lock(host: &HostMut, args: &Args, locked: bool) -> FunctionResult {
     run(host, &host.tool(if locked { "passwd --lock" } else { "passwd --unlock" }).arg(name(args)?))
 }
 
-/// Implements the functions that set one ageing field. The signature of each admits only its own field.
+/// Implements the functions that set one ageing field. The signature of each admits only its own
+/// field.
 fn set_ageing(host: &HostMut, args: &Args) -> FunctionResult {
     run(host, &host.tool("chage").args(args.options(&AGEING_FIELDS)?).arg(name(args)?))
 }

@@ -193,7 +193,8 @@ impl ArchiveMember {
     }
 }
 
-/// Gives the `members` that were unpacked into `dir` the default modes of new files and directories.
+/// Gives the `members` that were unpacked into `dir` the default modes of new files and
+/// directories.
 ///
 /// Fails if a mode cannot be set.
 pub(super) fn reset_modes<'a>(

@@ -262,8 +262,8 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> FunctionR
     )
 }
 
-/// Implements `archive.zip`, which replaces `zip_file` with an archive of `sources`, and returns the
-/// names of its members.
+/// Implements `archive.zip`, which replaces `zip_file` with an archive of `sources`, and returns
+/// the names of its members.
 fn zip(host: &HostMut, args: &Args) -> FunctionResult {
     // With `-A`, zip adds no extension to the archive's name.
     let zip = zip_command(host, args, "-rA")?.env("LC_CTYPE", "C.UTF-8");

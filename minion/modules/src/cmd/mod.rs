@@ -62,7 +62,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Returns what a `cmd` state asks of its template beyond Jinja with the pillar of the run. Such arguments arrive in `**kwargs`.
+/// Returns what a `cmd` state asks of its template beyond Jinja with the pillar of the run. Such
+/// arguments arrive in `**kwargs`.
 fn other_template_settings(query: &Query<'_>) -> Option<String> {
     let engine = query.text("template")?;
     let is_declared = query.parameters.iter().any(|parameter| parameter.name == "template");
@@ -185,8 +186,8 @@ pub(crate) fn output_encoding(args: &Args) -> Result<Option<Encoding>, ArgumentE
     })
 }
 
-/// Wraps `program` in script(1), so that its standard output is a terminal. Its standard error stays
-/// separate, and it gets no input, as with Salt's `use_vt`.
+/// Wraps `program` in script(1), so that its standard output is a terminal. Its standard error
+/// stays separate, and it gets no input, as with Salt's `use_vt`.
 fn in_terminal(mut program: Program) -> Program {
     // script(1) runs its command with `$SHELL`, which may be `nologin`.
     const START: &str =

@@ -24,7 +24,8 @@ pub(super) struct DockerDaemon {
 }
 
 impl DockerDaemon {
-    /// Creates a client for the socket in the `docker.url` setting, else in the environment variable `DOCKER_HOST`, or else for Docker's default socket.
+    /// Creates a client for the socket in the `docker.url` setting, else in the environment
+    /// variable `DOCKER_HOST`, or else for Docker's default socket.
     ///
     /// Fails if the URL does not begin with `unix://`, or if `client_timeout` is malformed.
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
@@ -196,7 +197,8 @@ pub(super) fn image_reference(given: &str) -> Result<String, ArgumentError> {
     Ok(if is_id || has_tag { reference } else { reference + ":latest" })
 }
 
-/// Returns the path of the daemon's socket, given the values of the setting `docker.url` and of the variable `DOCKER_HOST`.
+/// Returns the path of the daemon's socket, given the values of the setting `docker.url` and of the
+/// variable `DOCKER_HOST`.
 fn socket_path(setting: Option<Value>, variable: Option<Value>) -> Result<String, FunctionError> {
     let url = setting.or(variable).filter(python::is_true);
     let url = url.as_ref().map_or("unix:///var/run/docker.sock".into(), python::text);

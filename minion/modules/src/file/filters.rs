@@ -26,7 +26,8 @@ pub(crate) const FILTERS: &[Function] = &[
     Function::reads("file.list_files", list_files),
 ];
 
-/// Returns whether the first `sample_bytes` bytes of the file `path` are binary, or `None` if there is no such regular file.
+/// Returns whether the first `sample_bytes` bytes of the file `path` are binary, or `None` if there
+/// is no such regular file.
 fn starts_binary(
     host: &Host,
     args: &Args,
@@ -44,7 +45,8 @@ fn starts_binary(
     Ok(Some(is_binary(&sample, sample.len())))
 }
 
-/// Returns the sorted paths of the directory `path` and of everything below it. It follows symbolic links, and enters each directory once.
+/// Returns the sorted paths of the directory `path` and of everything below it. It follows symbolic
+/// links, and enters each directory once.
 fn list_files(host: &Host, args: &Args) -> FunctionResult {
     let directory = args.required_text("path")?;
     host.check_parents(&directory)?;

@@ -1,4 +1,5 @@
-//! The `file.hardlink` state. An existing file is replaced atomically, so the name is never missing.
+//! The `file.hardlink` state. An existing file is replaced atomically, so the name is never
+//! missing.
 
 use super::{Ownership, absolute_path_arg, ensure_parent, paths};
 use crate::paths::LastLink;

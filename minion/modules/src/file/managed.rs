@@ -25,7 +25,8 @@ struct ManagedFile {
     metadata: Option<Metadata>,
     /// The desired owner and mode.
     ownership: Ownership,
-    /// The description of a merge by `file.serialize`, which a real run reports instead of the diff.
+    /// The description of a merge by `file.serialize`, which a real run reports instead of the
+    /// diff.
     data_diff: Option<Value>,
 }
 

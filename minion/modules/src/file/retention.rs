@@ -192,7 +192,8 @@ impl Rule {
         for (name, time) in times {
             let Some(time) = *time else { continue };
 
-            // A week's number can occur at both ends of a year. Salt then prefers the earlier weekday.
+            // A week's number can occur at both ends of a year. Salt then prefers the earlier
+            // weekday.
             let is_week = matches!(self.period, Period::Week);
             let weekday = if is_week { time.local.weekday().to_monday_zero_offset() } else { 0 };
             let candidate = ((weekday, time.instant), name);

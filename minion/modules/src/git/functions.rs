@@ -1,6 +1,8 @@
 //! The `git.*` execution functions.
 //!
-//! `opts` accepts only a fixed list of options for each command. Options such as `--upload-pack`, `--exec` and `--output` would let a caller with permission for one function do anything on the host. `git_opts` accepts any option, so the catalog marks it as code.
+//! `opts` accepts only a fixed list of options for each command. Options such as `--upload-pack`,
+//! `--exec` and `--output` would let a caller with permission for one function do anything on the
+//! host. `git_opts` accepts any option, so the catalog marks it as code.
 
 use super::program::{Git, non_option, non_option_arg, non_option_items, parse_refs};
 use super::{config, present};
@@ -108,7 +110,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
     Function::reads("git.rev_parse", |host, args| {
         let allowed = "q quiet verify short abbrev-ref symbolic-full-name show-toplevel git-dir \
-             is-inside-work-tree is-bare-repository";
+                       is-inside-work-tree is-bare-repository";
         let program = command(host, args, &["rev-parse"], allowed)?;
         host.output(&program.args(non_option_arg(args, "rev")?)).map(return_output)
     }),
@@ -250,7 +252,8 @@ fn run(
     run_merged(host, program).map(return_output)
 }
 
-/// Builds the git `subcommand` for the repository in the `cwd` argument, followed by `opts`. `allowed` has the format of [`allowed_options`].
+/// Builds the git `subcommand` for the repository in the `cwd` argument, followed by `opts`.
+/// `allowed` has the format of [`allowed_options`].
 ///
 /// Do not use it with `identity`, because the copies of keys are deleted when it returns.
 fn command(
@@ -422,12 +425,13 @@ fn config_get_regexp(host: &Host, args: &Args) -> FunctionResult {
     Ok(json!(values).into())
 }
 
-/// Implements `git.diff`. Git compares any two files if it runs outside a repository or gets a path outside it, which permission for this function must not allow.
+/// Implements `git.diff`. Git compares any two files if it runs outside a repository or gets a path
+/// outside it, which permission for this function must not allow.
 fn diff(host: &Host, args: &Args) -> FunctionResult {
     read(host, args, &["rev-parse", "--git-dir"])?;
 
     let allowed = "bwU stat numstat shortstat name-only name-status unified ignore-all-space \
-             ignore-space-change diff-filter";
+                   ignore-space-change diff-filter";
     let is_cached = args.flag("cached", false)?;
     let mut words = allowed_options(args, allowed)?;
     words.extend(is_cached.then(|| "--cached".into()));

@@ -1,5 +1,5 @@
-//! The `git.latest`, `git.cloned` and `git.detached` states. A check only lists the remote's refs, and fetches
-//! nothing.
+//! The `git.latest`, `git.cloned` and `git.detached` states. A check only lists the remote's refs,
+//! and fetches nothing.
 //!
 //! Local commits and uncommitted changes are discarded only if `force_reset`, `force_checkout` or
 //! `hard_reset` allows it.
@@ -181,7 +181,8 @@ pub(super) fn cloned(host: &Host, args: &Args) -> CheckResult {
     )
 }
 
-/// Checks the `git.detached` state. The change clones the repository if it is missing, fetches if necessary, and checks out `rev` without a branch.
+/// Checks the `git.detached` state. The change clones the repository if it is missing, fetches if
+/// necessary, and checks out `rev` without a branch.
 pub(super) fn detached(host: &Host, args: &Args) -> CheckResult {
     args.required_text("rev")?;
     let mut repository = DeclaredRepository::read(host, args)?;
@@ -269,7 +270,8 @@ pub(super) fn detached(host: &Host, args: &Args) -> CheckResult {
     })
 }
 
-/// Checks out the fetched `rev` of a `git.detached` state, unless it is the `current` commit, and updates the submodules. `changes` are those that the state has made so far.
+/// Checks out the fetched `rev` of a `git.detached` state, unless it is the `current` commit, and
+/// updates the submodules. `changes` are those that the state has made so far.
 fn detach(
     host: &HostMut,
     repository: &DeclaredRepository,
@@ -618,9 +620,11 @@ impl DeclaredRepository {
         Ok(new)
     }
 
-    /// Returns the entries of the target directory, which a clone must remove, and records in `changes` if that needs `force_clone`.
+    /// Returns the entries of the target directory, which a clone must remove, and records in
+    /// `changes` if that needs `force_clone`.
     ///
-    /// Fails if the directory is not empty, unless `force_clone` allows emptying it. The root directory is never emptied.
+    /// Fails if the directory is not empty, unless `force_clone` allows emptying it. The root
+    /// directory is never emptied.
     fn contents_to_remove(
         &self,
         host: &Host,
@@ -640,7 +644,8 @@ impl DeclaredRepository {
         Ok(contents)
     }
 
-    /// Returns the commit that `rev` refers to in the local repository, as a branch of the remote, a tag or an id.
+    /// Returns the commit that `rev` refers to in the local repository, as a branch of the remote,
+    /// a tag or an id.
     fn fetched_commit(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         let Self { git, remote, rev, .. } = self;
         if self.is_commit_id() {
@@ -770,8 +775,8 @@ impl DeclaredRepository {
     /// Moves the branch, work tree, upstream and submodules from the snapshot `old` to `new`. The
     /// commit must already be fetched.
     ///
-    /// Returns whether local commits were discarded. Fails if they or uncommitted changes would have
-    /// to be discarded and the state does not allow it.
+    /// Returns whether local commits were discarded. Fails if they or uncommitted changes would
+    /// have to be discarded and the state does not allow it.
     fn check_out(
         &self,
         host: &HostMut,

@@ -8,7 +8,8 @@ use crate::{
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The entries that `git init` creates before `objects`, which it creates last. A directory with only these is left by a killed run, and a second `git init` completes it.
+/// The entries that `git init` creates before `objects`, which it creates last. A directory with
+/// only these is left by a killed run, and a second `git init` completes it.
 const EARLY_ENTRIES: [&str; 8] =
     [".git", "HEAD", "branches", "config", "description", "hooks", "info", "refs"];
 
@@ -39,7 +40,8 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     let is_forced = !is_repository && !contents.iter().all(is_early);
     if is_forced && (!args.flag("force", false)? || host.resolve(&dir).parent().is_none()) {
         return Err(FunctionError::Failed(format!(
-            "Target '{dir}' exists, is non-empty, and is not a git repository: set force to empty it"
+            "Target '{dir}' exists, is non-empty, and is not a git repository: set force to empty \
+             it"
         )));
     }
 
@@ -61,7 +63,8 @@ pub(super) fn present(host: &Host, args: &Args) -> CheckResult {
     )
 }
 
-/// Builds `git init` with the arguments `template`, `separate_git_dir` and `shared`, but without the directory.
+/// Builds `git init` with the arguments `template`, `separate_git_dir` and `shared`, but without
+/// the directory.
 ///
 /// Fails if one of the two paths is relative.
 pub(super) fn init_command(

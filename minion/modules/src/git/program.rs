@@ -29,8 +29,8 @@ pub(super) struct Git {
 impl Git {
     /// Creates a runner for the repository in `dir`, whose remote is at `url` (empty if unknown).
     ///
-    /// Git runs as the `user` argument, with the options in `git_opts`. `identity` lists SSH keys. `https_user` and `https_pass`
-    /// are the credentials for the server of `url`.
+    /// Git runs as the `user` argument, with the options in `git_opts`. `identity` lists SSH keys.
+    /// `https_user` and `https_pass` are the credentials for the server of `url`.
     ///
     /// Fails if `https_user` is set and `url` is not an HTTPS URL, or if a key has a relative path
     /// or cannot be fetched.

@@ -1,6 +1,7 @@
 //! Decides what the functions that set grains change and return.
 //!
-//! Nothing here stores a grain. The agent does that for a job, and the state engine for a state, a template or a masterless call.
+//! Nothing here stores a grain. The agent does that for a job, and the state engine for a state, a
+//! template or a masterless call.
 
 use super::facts::RESERVED_GRAINS;
 use super::lookup::{delimiter, lookup};
@@ -91,7 +92,8 @@ pub fn is_setter(function: &str) -> bool {
     )
 }
 
-/// Decides `grains.append` or `grains.remove`. As in Salt, a call that changes nothing returns its reason as a string.
+/// Decides `grains.append` or `grains.remove`. As in Salt, a call that changes nothing returns its
+/// reason as a string.
 fn edit_list(
     function: &str,
     grains: &Map,
@@ -126,7 +128,8 @@ fn edit_list(
     Ok(Edit::assign(values.map_err(FunctionError::Failed)?, false))
 }
 
-/// Decides `grains.set`, or `grains.delval` and `grains.delkey`, for which `value` is null. They return the result of a state.
+/// Decides `grains.set`, or `grains.delval` and `grains.delkey`, for which `value` is null. They
+/// return the result of a state.
 fn set(grains: &Map, args: &Args, value: Value, destructive: bool) -> Result<Edit, FunctionError> {
     let key = args.required_text("key")?;
     let delimiter = delimiter(args)?;
@@ -160,7 +163,8 @@ fn set(grains: &Map, args: &Args, value: Value, destructive: bool) -> Result<Edi
     }
 }
 
-/// Returns the top-level grain that results from setting the nested `key` to `value`, or from deleting it if `value` is `None`.
+/// Returns the top-level grain that results from setting the nested `key` to `value`, or from
+/// deleting it if `value` is `None`.
 ///
 /// Fails with a description if a scalar is in the way, unless `force` allows replacing it.
 fn nest(
@@ -182,7 +186,8 @@ fn nest(
             scalar @ (Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
                 if !is_only_the_name && !force {
                     return Err(format!(
-                        "The key '{parent_key}' value is '{}', which is different from the provided key '{name}'",
+                        "The key '{parent_key}' value is '{}', which is different from the \
+                         provided key '{name}'",
                         text(scalar)
                     ));
                 }

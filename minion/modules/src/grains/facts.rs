@@ -100,7 +100,8 @@ pub fn facts_with_tree(dir: &MinionDataDir) -> Map {
     with_custom_grains(host_facts(), dir)
 }
 
-/// Returns the same facts as [`facts_with_tree`], for a process that makes only one call. It is faster, because it caches the answers of systemd's programs in `dir` until the next boot.
+/// Returns the same facts as [`facts_with_tree`], for a process that makes only one call. It is
+/// faster, because it caches the answers of systemd's programs in `dir` until the next boot.
 pub fn facts_for_call(dir: &MinionDataDir) -> Map {
     with_custom_grains(collect(&Platform::cached(dir)), dir)
 }

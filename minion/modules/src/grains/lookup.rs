@@ -8,9 +8,11 @@ pub(super) fn delimiter(args: &Args) -> Result<String, ArgumentError> {
     Ok(args.non_empty_text("delimiter")?.unwrap_or_else(|| ":".into()))
 }
 
-/// Returns the grain at `key`, which is split at `delimiter` and followed through nested maps and lists. Returns `None` if there is none.
+/// Returns the grain at `key`, which is split at `delimiter` and followed through nested maps and
+/// lists. Returns `None` if there is none.
 ///
-/// In a list, a part is a key of the first map that has it, or else a position. A negative position counts from the end.
+/// In a list, a part is a key of the first map that has it, or else a position. A negative position
+/// counts from the end.
 pub(crate) fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> {
     let mut parts = key.split(delimiter);
     let first = grains.get(parts.next()?)?;

@@ -1,4 +1,5 @@
-//! `grains.*`: facts about the host. This module collects and reads them, and decides how the functions that set a grain change them. The agent and the state engine store those changes.
+//! `grains.*`: facts about the host. This module collects and reads them, and decides how the
+//! functions that set a grain change them. The agent and the state engine store those changes.
 
 mod addresses;
 mod differences;

@@ -1,6 +1,9 @@
-//! Asks systemd's programs for its version and for the kind of virtualization, and caches the answers.
+//! Asks systemd's programs for its version and for the kind of virtualization, and caches the
+//! answers.
 //!
-//! The two programs would take about a tenth of a short state run. Their answers can only change with a new boot, in another container or with another version of the programs, so `salt-call` keeps them in the data directory.
+//! The two programs would take about a tenth of a short state run. Their answers can only change
+//! with a new boot, in another container or with another version of the programs, so `salt-call`
+//! keeps them in the data directory.
 
 use super::probe::{Probe, file_identity, link_target, read, version_of_file, which};
 use crate::dir::MinionDataDir;
@@ -29,7 +32,8 @@ impl Platform {
         Self { virtualization: detector.output(), systemd: systemctl.output() }
     }
 
-    /// Returns the answers that are cached in `dir` if they are still valid. Otherwise runs the programs, and caches their answers if `dir` exists and is writable.
+    /// Returns the answers that are cached in `dir` if they are still valid. Otherwise runs the
+    /// programs, and caches their answers if `dir` exists and is writable.
     pub(super) fn cached(dir: &MinionDataDir) -> Self {
         let Some(key) = cache_key() else { return Self::detect() };
         let cache = dir.load_map(CACHE_FILE).unwrap_or_default();
@@ -53,9 +57,11 @@ impl Platform {
     }
 }
 
-/// Returns everything on which the answers depend, or `None` if the boot is unknown or a program is not installed.
+/// Returns everything on which the answers depend, or `None` if the boot is unknown or a program is
+/// not installed.
 ///
-/// Containers have the boot id of their host, so the key also has the root directory and the PID namespace.
+/// Containers have the boot id of their host, so the key also has the root directory and the PID
+/// namespace.
 fn cache_key() -> Option<Value> {
     let boot = read("/proc/sys/kernel/random/boot_id")?;
     let programs = [version_of_file(&which(DETECTOR)?)?, version_of_file(&which(SYSTEMCTL)?)?];

@@ -90,7 +90,8 @@ pub(super) fn file_identity(path: &str) -> Option<(u64, u64)> {
     std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
-/// Returns a text that changes whenever the file `path` is modified or replaced, or `None` if the file does not exist.
+/// Returns a text that changes whenever the file `path` is modified or replaced, or `None` if the
+/// file does not exist.
 pub(super) fn version_of_file(path: &Path) -> Option<String> {
     let found = std::fs::metadata(path).ok()?;
     Some(format!("{} {}.{:09}", found.ino(), found.ctime(), found.ctime_nsec()))

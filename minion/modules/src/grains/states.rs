@@ -1,4 +1,5 @@
-//! The `grains` states. They read and set grains through the execution functions of the run, so that each state sees the changes of the earlier ones.
+//! The `grains` states. They read and set grains through the execution functions of the run, so
+//! that each state sees the changes of the earlier ones.
 
 use super::lookup::{delimiter, lookup};
 use crate::python::{is_true, text};
@@ -38,7 +39,8 @@ pub(crate) const STATES: &[StateFunction] = &[
     ),
 ];
 
-/// Returns the state's key with colons between its levels, and the grain that it refers to, if that exists.
+/// Returns the state's key with colons between its levels, and the grain that it refers to, if that
+/// exists.
 fn find(host: &Host, args: &Args) -> Result<(String, Option<Value>), FunctionError> {
     let name = args.required_text("name")?.replace(&delimiter(args)?, ":");
     let grain = lookup(&host.grains()?, &name, ":").cloned();
@@ -55,7 +57,8 @@ fn items_of(value: &Value) -> Vec<Value> {
     value.as_array().cloned().unwrap_or_else(|| vec![value.clone()])
 }
 
-/// Calls the execution function `function`, and returns the grains that it has changed. Fails if the function refuses the change.
+/// Calls the execution function `function`, and returns the grains that it has changed. Fails if
+/// the function refuses the change.
 fn call(host: &HostMut, function: &str, arguments: Vec<Value>) -> Result<Value, FunctionError> {
     let mut returned = host.tree().call_value(function, arguments, Map::new())?;
     if function == "grains.set" {
@@ -196,7 +199,8 @@ fn list_present(host: &Host, args: &Args) -> CheckResult {
         if !present.is_empty() {
             let skipped = text(&present.into());
             comment = format!(
-                "Removed value {skipped} from update due to value found in \"{name}\" (or pending).\n{comment}"
+                "Removed value {skipped} from update due to value found in \"{name}\" (or \
+                 pending).\n{comment}"
             );
         }
         Ok(StateResult::new(comment, json!({"new": changed})))

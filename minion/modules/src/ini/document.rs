@@ -157,7 +157,8 @@ impl IniDocument {
     }
 }
 
-/// Merges each section into the first one of the same name, as Salt does. An option that both have takes the later value.
+/// Merges each section into the first one of the same name, as Salt does. An option that both have
+/// takes the later value.
 fn merge_duplicates(sections: Vec<Section>) -> Vec<Section> {
     let mut merged: Vec<Section> = Vec::new();
     for section in sections {

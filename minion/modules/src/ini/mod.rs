@@ -1,5 +1,5 @@
-//! The `ini.*` states and functions, which manage individual options and sections of INI files. A file that needs
-//! no change is not rewritten, so it keeps its formatting.
+//! The `ini.*` states and functions, which manage individual options and sections of INI files. A
+//! file that needs no change is not rewritten, so it keeps its formatting.
 
 mod document;
 
@@ -69,7 +69,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// A function that applies a state to a parsed file in memory, and returns the changes that it made.
+/// A function that applies a state to a parsed file in memory, and returns the changes that it
+/// made.
 type EditFn = fn(&mut IniDocument, &Args) -> Result<Map, FunctionError>;
 
 /// Reads and parses the file whose path is in the argument `parameter`. A missing file is empty.
@@ -95,7 +96,8 @@ fn edit_file(host: &HostMut, args: &Args, edit: EditFn) -> Result<Value, Functio
     Ok(check(host, &args, edit)?.apply(host)?.changes)
 }
 
-/// Implements `ini.remove_option`. As in Salt, the option is removed from before the first header if the file does not have the section.
+/// Implements `ini.remove_option`. As in Salt, the option is removed from before the first header
+/// if the file does not have the section.
 fn remove_option(host: &HostMut, args: &Args) -> FunctionResult {
     let (file, mut document) = read(host, args, "file_name")?;
     let mut name = section(args)?;

@@ -249,7 +249,9 @@ fn removed(host: &Host, args: &Args, purge: bool) -> CheckResult {
     })
 }
 
-/// Checks the `pkg.uptodate` state. With `pkgs`, it upgrades only if one of those packages is outdated. As in Salt, the change then still upgrades the whole system, except with `dnf upgrade` and `zypper update`.
+/// Checks the `pkg.uptodate` state. With `pkgs`, it upgrades only if one of those packages is
+/// outdated. As in Salt, the change then still upgrades the whole system, except with `dnf upgrade`
+/// and `zypper update`.
 fn uptodate(host: &Host, args: &Args) -> CheckResult {
     let refresh_by_default = false;
     refresh_if(host, args, refresh_by_default)?;

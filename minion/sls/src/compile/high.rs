@@ -52,8 +52,8 @@ impl High {
         self.exclusions.extend(items(exclusions));
     }
 
-    /// Makes the run ignore the requisites `names`, such as `require` or `watch_in`, as Salt's option
-    /// `disabled_requisites` does. That option has no effect on `listen`.
+    /// Makes the run ignore the requisites `names`, such as `require` or `watch_in`, as Salt's
+    /// option `disabled_requisites` does. That option has no effect on `listen`.
     pub fn disable_requisites(&mut self, names: Vec<String>) {
         self.disabled_requisites = names;
         self.disabled_requisites.retain(|name| is_requisite(name) && !name.starts_with("listen"));

@@ -59,8 +59,8 @@ pub struct Low {
     /// The `listen` relations, as pairs of indices into `states`: the listening state, then the
     /// state that it listens to.
     pub(crate) listeners: Vec<(usize, usize)>,
-    /// The `listen` items that refer to no state, each as the index of the listening state, a module
-    /// and a target. As in Salt, they fail only at the end of the run.
+    /// The `listen` items that refer to no state, each as the index of the listening state, a
+    /// module and a target. As in Salt, they fail only at the end of the run.
     pub(crate) missing_listen_targets: Vec<(usize, String, String)>,
 }
 

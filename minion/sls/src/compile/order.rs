@@ -76,8 +76,9 @@ impl Low {
     }
 }
 
-/// Returns whether a `listen` for `target` of `module` that matches no state fails at the end of the
-/// run, as in Salt. Any other such item refuses the run, because Salt would skip it without a word.
+/// Returns whether a `listen` for `target` of `module` that matches no state fails at the end of
+/// the run, as in Salt. Any other such item refuses the run, because Salt would skip it without a
+/// word.
 fn fails_after_run(module: &str, target: &str) -> bool {
     !matches!(module, "id" | "sls") && !is_glob(target)
 }

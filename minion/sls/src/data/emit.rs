@@ -21,8 +21,8 @@ use std::collections::HashMap;
 /// the document has been written.
 const WIDE_CHAR_PLACEHOLDER: (&str, &str) = ("\u{fffe}\u{1}", r"\uFFFE\x01");
 
-/// The names of the serializers that can write any value. [`serialize`] also supports `configparser`,
-/// which writes only sections of options.
+/// The names of the serializers that can write any value. [`serialize`] also supports
+/// `configparser`, which writes only sections of options.
 pub const SERIALIZERS: [&str; 2] = ["yaml", "json"];
 
 /// The options for writing YAML. The defaults are those of PyYAML.
@@ -144,7 +144,8 @@ pub fn serialize(
         "configparser" => return super::configparser::serialize(value, options),
         other => {
             return Err(crate::Error::other(format!(
-                "the serializer '{other}' is not built in; the supported serializers are {} and configparser",
+                "the serializer '{other}' is not built in; the supported serializers are {} and \
+                 configparser",
                 SERIALIZERS.join(", ")
             )));
         }
@@ -338,8 +339,8 @@ impl YamlWriter<'_> {
         }
     }
 
-    /// Writes `text` as a scalar that is not a string. It has no quotes or tag, unless a scalar style
-    /// is set.
+    /// Writes `text` as a scalar that is not a string. It has no quotes or tag, unless a scalar
+    /// style is set.
     fn write_plain(&mut self, text: &str) -> Result<(), Error> {
         self.emit(Event::scalar(None, None, text, true, false, self.style.scalar_style))
     }

@@ -18,7 +18,8 @@ pub(crate) fn template_error(message: impl Into<String>) -> Error {
     crate::Error::new(crate::ErrorKind::Other, message).into_jinja()
 }
 
-/// A function that returns the value of a missing key, or `None` if the key stays missing. It fails if templates must not read the key.
+/// A function that returns the value of a missing key, or `None` if the key stays missing. It fails
+/// if templates must not read the key.
 type Fallback = fn(&str) -> Option<Result<Value, Error>>;
 
 /// A shared, mutable map that behaves like a Python `dict`.
@@ -28,7 +29,8 @@ pub struct Map {
     /// Whether the map acts as Python's `OrderedDict` instead of a `dict`. The `yaml` filter sorts
     /// only the keys of a `dict`.
     ordered: bool,
-    /// The function that gives a template the value of a key that the map lacks. Only `opts` has one.
+    /// The function that gives a template the value of a key that the map lacks. Only `opts` has
+    /// one.
     fallback: Option<Fallback>,
 }
 
@@ -48,7 +50,8 @@ impl Map {
         Value::from_object(Self { entries: RwLock::new(entries), ordered, fallback: None })
     }
 
-    /// Copies the map `source` into one in which templates also find the keys that `fallback` has a value for.
+    /// Copies the map `source` into one in which templates also find the keys that `fallback` has a
+    /// value for.
     pub(crate) fn with_fallback(source: &Value, fallback: Fallback) -> Value {
         let entries = RwLock::new(pairs(source).into_iter().collect());
         Value::from_object(Self { entries, ordered: false, fallback: Some(fallback) })
@@ -59,7 +62,8 @@ impl Map {
         self.get(key).map(Ok).or_else(|| self.fallback?(key.as_str()?))
     }
 
-    /// Returns the value that a template reads for `key`. An error becomes an invalid value, which Jinja raises.
+    /// Returns the value that a template reads for `key`. An error becomes an invalid value, which
+    /// Jinja raises.
     fn get_or_fallback(&self, key: &Value) -> Option<Value> {
         self.read(key).map(|found| found.unwrap_or_else(Value::from))
     }

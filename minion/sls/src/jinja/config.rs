@@ -1,4 +1,5 @@
-//! The `config.*` functions, which look up a setting in the minion's options, its grains and its pillar.
+//! The `config.*` functions, which look up a setting in the minion's options, its grains and its
+//! pillar.
 
 use super::Minion;
 use super::arguments::Arguments;
@@ -29,7 +30,8 @@ static MODULE_DEFAULTS: LazyLock<Json> = LazyLock::new(|| {
     text.parse().unwrap_or_default()
 });
 
-/// Implements `config.get`, which looks up a nested key. Returns the first value found, or merges all values if `merge` asks for that.
+/// Implements `config.get`, which looks up a nested key. Returns the first value found, or merges
+/// all values if `merge` asks for that.
 pub(super) fn get_setting(minion: &Minion, arguments: &Arguments) -> Result {
     let key = arguments.required(0, "key")?;
     let delimiter = arguments.delimiter(2);
@@ -66,7 +68,8 @@ pub(super) fn get_setting(minion: &Minion, arguments: &Arguments) -> Result {
     Ok(first.clone())
 }
 
-/// Implements `config.option`, which returns the first value of a top-level key, or a map of all keys that match a glob.
+/// Implements `config.option`, which returns the first value of a top-level key, or a map of all
+/// keys that match a glob.
 pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
     let key = arguments.text(0, "value")?;
     let omits_all = arguments.flag(6, "omit_all", false);
@@ -89,7 +92,8 @@ pub(super) fn option(minion: &Minion, arguments: &Arguments) -> Result {
     Ok(default.filter(|_| !found.is_true()).unwrap_or(found))
 }
 
-/// Implements `config.merge`, which joins the lists or the maps that a top-level key has in the options and the pillar.
+/// Implements `config.merge`, which joins the lists or the maps that a top-level key has in the
+/// options and the pillar.
 pub(super) fn merge(minion: &Minion, arguments: &Arguments) -> Result {
     let key = arguments.text(0, "value")?;
     let omits_options = arguments.flag(2, "omit_opts", false);
@@ -121,7 +125,8 @@ pub(super) fn all_options(minion: &Minion) -> Value {
     map_of([&options::fixed(), &minion.options].into_iter().flat_map(pairs))
 }
 
-/// Implements `config.dot_vals`, which returns the options whose names begin with a prefix and a dot.
+/// Implements `config.dot_vals`, which returns the options whose names begin with a prefix and a
+/// dot.
 pub(super) fn with_prefix(minion: &Minion, arguments: &Arguments) -> Result {
     let prefix = format!("{}.", arguments.text(0, "value")?);
     let master = get(&minion.pillar, "master").filter(|value| value.kind() == ValueKind::Map);
@@ -154,7 +159,9 @@ pub(super) fn is_file_url(arguments: &Arguments) -> Result {
 
 /// Returns the maps in which to look for the top-level `key`, with the highest precedence first.
 ///
-/// These are the options, the grains, the pillar and the pillar's key `master`, unless `omitted` is true at that position. The default of a module's setting follows them. Fails if `key` is an unsupported option.
+/// These are the options, the grains, the pillar and the pillar's key `master`, unless `omitted` is
+/// true at that position. The default of a module's setting follows them. Fails if `key` is an
+/// unsupported option.
 fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>> {
     let options = if omitted[0] { Value::UNDEFINED } else { options_with(minion, key)? };
     let master = get(&minion.pillar, "master").filter(|value| value.kind() == ValueKind::Map);
@@ -169,7 +176,8 @@ fn sources(minion: &Minion, omitted: [bool; 4], key: &str) -> Result<Vec<Value>>
     Ok(kept.map(|(source, _)| source).chain([defaults]).collect())
 }
 
-/// Returns a map in which to look for the option `key`: the minion's options, or else Salt's default. Fails if the option is unsupported.
+/// Returns a map in which to look for the option `key`: the minion's options, or else Salt's
+/// default. Fails if the option is unsupported.
 fn options_with(minion: &Minion, key: &str) -> Result {
     if get(&minion.options, key).is_some() {
         return Ok(minion.options.clone());
@@ -187,6 +195,7 @@ fn reject_database_reference(minion: &Minion, value: &Value) -> Result<()> {
         return Ok(());
     }
     Err(template_error(
-        "config.get found an sdb:// value, which it cannot resolve; pass the result of config.option to sdb.get, which needs `salt_bridge: true`",
+        "config.get found an sdb:// value, which it cannot resolve; pass the result of \
+         config.option to sdb.get, which needs `salt_bridge: true`",
     ))
 }

@@ -88,7 +88,8 @@ pub(super) fn add_filters(environment: &mut Environment<'_>) {
     }
 }
 
-/// Runs the filter `name` in stock Salt. `values` are the filtered value and the filter's arguments. Fails if stock Salt is not available.
+/// Runs the filter `name` in stock Salt. `values` are the filtered value and the filter's
+/// arguments. Fails if stock Salt is not available.
 pub(super) fn call_filter(name: &str, values: &[Value]) -> Result<Value, minijinja::Error> {
     let host = current_host()?;
     let function = format!("__filter__.{name}");

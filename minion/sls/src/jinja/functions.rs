@@ -38,12 +38,14 @@ type BuiltInFn = fn(&CallScope<'_>, &Arguments) -> Result;
 /// Returns the implementation of the execution function `name`, such as `pillar.get`, or `None` if
 /// it is not built in.
 ///
-/// A function exists only if the catalog has a row for it. Jobs and templates therefore have the same functions, and each of them is documented.
+/// A function exists only if the catalog has a row for it. Jobs and templates therefore have the
+/// same functions, and each of them is documented.
 pub(super) fn find_built_in(name: &str) -> Option<BuiltInFn> {
     implementation(name).filter(|_| catalog::find(name).is_some())
 }
 
-/// Checks that the catalog's row of `function` has a parameter for each of the `arguments`. Fails otherwise, because the function would discard that argument.
+/// Checks that the catalog's row of `function` has a parameter for each of the `arguments`. Fails
+/// otherwise, because the function would discard that argument.
 pub(super) fn check_arguments(function: &str, arguments: &Arguments) -> Result<()> {
     let parameters = catalog::parameters_of(function).unwrap_or(catalog::ANYTHING);
     let last_position = arguments.positional.len().checked_sub(1);
@@ -228,11 +230,13 @@ impl CallScope<'_> {
         ))
     }
 
-    /// Fails if the argument `pillarenv` at `position` asks for another pillar than the one that is loaded.
+    /// Fails if the argument `pillarenv` at `position` asks for another pillar than the one that is
+    /// loaded.
     fn require_own_pillar(&self, arguments: &Arguments, position: usize) -> Result<()> {
         match arguments.truthy(position, "pillarenv") {
             Some(name) if name != self.renderer.option("pillarenv") => Err(template_error(
-                "a template can only read the pillar of its own run; pass pillarenv to the job instead",
+                "a template can only read the pillar of its own run; pass pillarenv to the job \
+                 instead",
             )),
             _ => Ok(()),
         }
@@ -247,7 +251,8 @@ impl CallScope<'_> {
         )
     }
 
-    /// Reads the file at `url`, as [`CallScope::read_file`] does. `environment` applies unless the URL names its own.
+    /// Reads the file at `url`, as [`CallScope::read_file`] does. `environment` applies unless the
+    /// URL names its own.
     fn read_path(&self, url: &str, environment: &str) -> Result<Option<Vec<u8>>> {
         let Some(path) = url.strip_prefix("salt://") else {
             let call = Invocation {
@@ -337,7 +342,8 @@ fn obfuscate(value: &Value) -> Value {
     }
 }
 
-/// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the requested keys. Without keys, every function but `item` returns all the data.
+/// Implements `item`, `items` and `data` for the pillar and the grains. Returns a map of the
+/// requested keys. Without keys, every function but `item` returns all the data.
 fn item(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     scope.require_own_pillar(arguments, KEYWORD_ONLY)?;
 
@@ -425,7 +431,8 @@ fn filter_by(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     }
 }
 
-/// Implements `defaults.get`. The first part of the key is a directory of the environment `base`, and the rest is a nested key in its `defaults.yaml` or `defaults.json`.
+/// Implements `defaults.get`. The first part of the key is a directory of the environment `base`,
+/// and the rest is a nested key in its `defaults.yaml` or `defaults.json`.
 fn defaults_get(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let key = arguments.text(0, "key")?;
     let (formula, path) = key.split_once(':').unwrap_or((&key, ""));
@@ -455,7 +462,8 @@ fn destination(arguments: &Arguments) -> Result {
     }
 }
 
-/// Returns `value` as a mutable map, treating none as an empty map unless the argument `convert_none` is false. Fails for any other type.
+/// Returns `value` as a mutable map, treating none as an empty map unless the argument
+/// `convert_none` is false. Fails for any other type.
 fn map_or_empty(value: Value, arguments: &Arguments) -> Result {
     if value.is_none() && arguments.flag(4, "convert_none", true) {
         Ok(empty_map())
@@ -614,7 +622,8 @@ fn path_exists(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         .into())
 }
 
-/// Implements `slsutil.findup`, which looks for a name in a directory of the tree and in the directories above it.
+/// Implements `slsutil.findup`, which looks for a name in a directory of the tree and in the
+/// directories above it.
 fn find_upwards(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let environment = arguments.text_or(2, "saltenv", BASE);
     let paths = scope.renderer.tree().list(&environment).map_err(to_template_error)?;
@@ -722,10 +731,11 @@ fn matches(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
         .map_err(|error| template_error(error.to_string()))
 }
 
-/// Returns the matcher and the kind of target for a function that tests several targets. `positions`
-/// are those of the arguments `tgt_type` and `minion_id`.
+/// Returns the matcher and the kind of target for a function that tests several targets.
+/// `positions` are those of the arguments `tgt_type` and `minion_id`.
 ///
-/// Fails if `minion_id` is given for a kind that matches no ids. Salt uses it as the delimiter then.
+/// Fails if `minion_id` is given for a kind that matches no ids. Salt uses it as the delimiter
+/// then.
 fn lookup_matcher<'a>(
     scope: &CallScope<'a>,
     arguments: &Arguments,
@@ -841,14 +851,16 @@ fn ip_in_subnet(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     Ok(both.is_some_and(|(address, subnet)| subnet.contains(&address.addr())).into())
 }
 
-/// Implements `hashutil.base64_encodestring`, which ends each line of at most 76 characters with a line feed, as MIME does.
+/// Implements `hashutil.base64_encodestring`, which ends each line of at most 76 characters with a
+/// line feed, as MIME does.
 fn base64_lines(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let encoded = filters::base64_encode(&arguments.required(0, "instr")?);
     let lines = encoded.as_bytes().chunks(76).map(|line| String::from_utf8_lossy(line) + "\n");
     Ok(lines.collect::<String>().into())
 }
 
-/// Implements `hashutil.hmac_compute`, which returns a signature in hexadecimal, and `hashutil.hmac_signature`, which verifies one in Base64.
+/// Implements `hashutil.hmac_compute`, which returns a signature in hexadecimal, and
+/// `hashutil.hmac_signature`, which verifies one in Base64.
 fn hmac(scope: &CallScope<'_>, arguments: &Arguments) -> Result {
     let secret = arguments.text(1, "shared_secret")?;
     let signature = filters::hmac(&arguments.required(0, "string")?, &secret)?;
@@ -879,7 +891,8 @@ fn reverse_ip(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     Ok(format!("{}.{zone}", labels.join(".")).into())
 }
 
-/// Implements `network.convert_cidr`, which returns the address, netmask and broadcast address of a network.
+/// Implements `network.convert_cidr`, which returns the address, netmask and broadcast address of a
+/// network.
 fn convert_cidr(_: &CallScope<'_>, arguments: &Arguments) -> Result {
     let net = filters::parse_subnet(&arguments.text(0, "cidr")?)?;
     let parts =

@@ -1,4 +1,5 @@
-//! The methods of Python's strings and numbers that `minijinja_contrib` lacks or implements differently.
+//! The methods of Python's strings and numbers that `minijinja_contrib` lacks or implements
+//! differently.
 
 use super::arguments::Arguments;
 use crate::data::{Map, Value, ValueKind, iterate, list_of, python_str, template_error, tuple};
@@ -111,7 +112,8 @@ pub(super) fn call_python_method(
     })
 }
 
-/// Calls a method without arguments on a number. Returns `None` if `value` is not a number or lacks the method.
+/// Calls a method without arguments on a number. Returns `None` if `value` is not a number or lacks
+/// the method.
 fn call_number_method(value: &Value, method: &str) -> Option<Value> {
     match method {
         "bit_length" if value.is_integer() => {

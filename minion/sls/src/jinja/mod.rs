@@ -93,7 +93,9 @@ pub trait Host: Send + Sync {
     /// Fails if the function fails or may not run here. A command that exits with a code other
     /// than 0 still has a value.
     fn call(&self, call: Invocation) -> Result<Json, Error>;
-    /// Returns whether a call of the built-in `function` needs stock Salt on `minion`, because it requests a feature that the function lacks. [`Host::call`] then runs it there. `call` returns the call with its arguments.
+    /// Returns whether a call of the built-in `function` needs stock Salt on `minion`, because it
+    /// requests a feature that the function lacks. [`Host::call`] then runs it there. `call`
+    /// returns the call with its arguments.
     ///
     /// Fails with the name of the feature if stock Salt cannot run the call either.
     fn needs_salt(

@@ -12,7 +12,8 @@ use saltern_wire::function::Invocation;
 const COMMAND_OPTIONS: [&str; 8] =
     ["cwd", "runas", "env", "prepend_path", "umask", "timeout", "success_retcodes", "shell"];
 
-/// Returns the calls of execution functions that `state` makes in `onlyif`, `unless` and `__slot__:` arguments. Slots within their arguments are not filled.
+/// Returns the calls of execution functions that `state` makes in `onlyif`, `unless` and
+/// `__slot__:` arguments. Slots within their arguments are not filled.
 pub fn called_functions(state: &State) -> Vec<Invocation> {
     let conditions = [state.list("onlyif"), state.list("unless")].concat();
     let mut calls: Vec<Invocation> = conditions

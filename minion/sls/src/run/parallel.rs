@@ -13,7 +13,8 @@ use saltern_wire::StateResult;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The place of a detached state in its run. Pass it to [`Run::attach`] when the state has finished.
+/// The place of a detached state in its run. Pass it to [`Run::attach`] when the state has
+/// finished.
 pub struct DetachedState {
     /// The index of the state in the low state.
     index: usize,
@@ -22,8 +23,8 @@ pub struct DetachedState {
 }
 
 impl Run {
-    /// Returns whether the current state asks to run concurrently with the following ones. A dry run
-    /// changes nothing and gains little, so it never does.
+    /// Returns whether the current state asks to run concurrently with the following ones. A dry
+    /// run changes nothing and gains little, so it never does.
     pub fn is_current_parallel(&self) -> bool {
         let step = self.low.steps.get(self.step);
         !self.options.test && !self.listening && step.is_some_and(|step| self.is_parallel(step))
@@ -38,7 +39,8 @@ impl Run {
         let detached = DetachedState {
             index: step.state,
             run_number: self.next_run_number,
-            // The new run times the state afresh, so that its wait for a free thread does not count.
+            // The new run times the state afresh, so that its wait for a free thread does not
+            // count.
             started: self.started.take().unwrap_or_default(),
         };
 
@@ -63,8 +65,8 @@ impl Run {
         Some((detached, run))
     }
 
-    /// Records the result of a detached state. `run` is the run that [`Run::detach`] returned. If it
-    /// was lost or has not finished, the state fails.
+    /// Records the result of a detached state. `run` is the run that [`Run::detach`] returned. If
+    /// it was lost or has not finished, the state fails.
     pub fn attach(&mut self, detached: DetachedState, run: Option<&Self>) {
         let DetachedState { index, run_number, started } = detached;
         let unfinished = || FinishedState {
@@ -83,8 +85,8 @@ impl Run {
         self.record_result(index, FinishedState { run_number, is_parallel: true, ..finished });
     }
 
-    /// Makes the first step that may start now the current one. Returns `false` if the run must wait
-    /// for a detached state.
+    /// Makes the first step that may start now the current one. Returns `false` if the run must
+    /// wait for a detached state.
     pub(super) fn select_ready_step(&mut self) -> bool {
         let has_finished = |(kind, state): &(Requisite, usize)| {
             if *kind == Requisite::Prereq {

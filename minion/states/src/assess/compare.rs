@@ -1,4 +1,6 @@
-//! Renders each SLS with both Saltern and stock Salt, and reports the first difference in each. Each engine uses its own grains. The state tree is rendered with Saltern's pillar on both sides, and the pillar files are compared separately.
+//! Renders each SLS with both Saltern and stock Salt, and reports the first difference in each.
+//! Each engine uses its own grains. The state tree is rendered with Saltern's pillar on both sides,
+//! and the pillar files are compared separately.
 //!
 //! Findings never show a value from a pillar file.
 

@@ -1,6 +1,9 @@
-//! The assessment pass that looks at the minions' grains. It finds systems on which Saltern does not run, and output that depends on a grain that Saltern lacks or computes differently.
+//! The assessment pass that looks at the minions' grains. It finds systems on which Saltern does
+//! not run, and output that depends on a grain that Saltern lacks or computes differently.
 //!
-//! If Salt's value of such a grain is known, the trees are rendered with both values and compared. That also finds a grain whose name a template computes. Otherwise every read of the grain in the text of a template is reported.
+//! If Salt's value of such a grain is known, the trees are rendered with both values and compared.
+//! That also finds a grain whose name a template computes. Otherwise every read of the grain in the
+//! text of a template is reported.
 
 use super::findings::{Findings, GRAINS_FILE, PILLAR_TREE, STATE_TREE};
 use super::render::{RenderedMinion, without_includes};
@@ -20,7 +23,8 @@ use std::io;
 const UNSUPPORTED_FAMILIES: [&str; 8] =
     ["AIX", "Alpine", "FreeBSD", "MacOS", "NetBSD", "OpenBSD", "Solaris", "Windows"];
 
-/// The first `osmajorrelease` of each `os` whose glibc is new enough, as in `ops/docs/reference/supported-systems.md`.
+/// The first `osmajorrelease` of each `os` whose glibc is new enough, as in
+/// `ops/docs/reference/supported-systems.md`.
 const FIRST_SUPPORTED_RELEASES: [(&str, u64); 8] = [
     ("AlmaLinux", 9),
     ("Amazon", 2023),
@@ -135,7 +139,8 @@ fn compare_outputs(
     Ok(())
 }
 
-/// Renders the pillar, the top file, the SLS of `rendered` and their templates with these `grains`. An error counts as output.
+/// Renders the pillar, the top file, the SLS of `rendered` and their templates with these `grains`.
+/// An error counts as output.
 fn render_output(
     input: &AssessmentInput<'_>,
     rendered: &RenderedMinion,

@@ -6,8 +6,8 @@
 //!    each state and its templates. The result is exact for these minions.
 //! 2. Render every remaining SLS on its own, for the first minion.
 //! 3. Scan every file as text. This covers all template branches, but only by pattern matching.
-//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results. Each engine
-//!    uses its own grains.
+//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results. Each
+//!    engine uses its own grains.
 //! 5. Check that Saltern runs on each minion's system, and that no output depends on a grain that
 //!    differs from Salt's.
 //!
@@ -50,7 +50,8 @@ pub struct AssessmentInput<'a> {
     pub pillar: Arc<dyn Tree>,
     /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
     pub custom_python: &'a CustomModules,
-    /// The minions for which the trees are rendered, with the grains that they would have in Saltern.
+    /// The minions for which the trees are rendered, with the grains that they would have in
+    /// Saltern.
     pub minions: &'a [Minion],
     /// The grains that each of `minions` has in Salt, as far as the operator has given them.
     pub salt_grains: &'a [Map],
@@ -63,7 +64,9 @@ pub struct AssessmentInput<'a> {
     /// A function that returns the errors with which a minion would reject a state if it could not
     /// fall back on stock Salt.
     pub validate_state: &'a dyn Fn(&State, &Minion) -> Vec<Error>,
-    /// A function that returns the errors with which a minion that has masters would reject the whole run, because a file or a pillar key of the state is missing. The flag is whether to generate the state's content, too.
+    /// A function that returns the errors with which a minion that has masters would reject the
+    /// whole run, because a file or a pillar key of the state is missing. The flag is whether to
+    /// generate the state's content, too.
     pub find_missing_inputs: &'a MissingInputsFn<'a>,
 }
 

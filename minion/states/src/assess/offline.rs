@@ -28,12 +28,14 @@ pub struct OfflineHost {
 }
 
 impl OfflineHost {
-    /// Creates a wrapper around `host`. The arguments are described at the fields of the same names.
+    /// Creates a wrapper around `host`. The arguments are described at the fields of the same
+    /// names.
     pub fn new(host: Arc<dyn Host>, may_run: fn(&str) -> bool, for_pillar: bool) -> Self {
         Self { host, may_run, for_pillar, missing_functions: Mutex::default() }
     }
 
-    /// Returns the functions that were looked up so far and are not available. A template may have called them, or only tested for them.
+    /// Returns the functions that were looked up so far and are not available. A template may have
+    /// called them, or only tested for them.
     pub(super) fn missing_functions(&self) -> BTreeSet<String> {
         self.missing_functions.lock().clone()
     }

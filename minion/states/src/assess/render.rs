@@ -69,7 +69,8 @@ pub(super) fn render_trees(
     Ok(minions)
 }
 
-/// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for its own tests. A file with such a name counts as states if it declares a built-in one.
+/// Returns whether `sls` is a pillar file or a top file that a formula keeps among its states for
+/// its own tests. A file with such a name counts as states if it declares a built-in one.
 fn is_test_data(input: &AssessmentInput<'_>, renderer: &Renderer, sls: &str) -> bool {
     if !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top") {
         return false;
@@ -101,7 +102,8 @@ fn assess_unassigned_sls(
         }
     };
 
-    // On its own, an SLS may lack the requisites that it has in real use. Its states are therefore only gathered, and not ordered.
+    // On its own, an SLS may lack the requisites that it has in real use. Its states are therefore
+    // only gathered, and not ordered.
     for state in high.states().filter(|state| state.sls == sls && !state.function.is_empty()) {
         assess_state(input, renderer, &state, Unknown, findings)?;
     }
@@ -290,7 +292,8 @@ fn select_from_top(
 /// its file templates are rendered too. A state whose only problem is that it needs stock Salt (the
 /// bridge) is recorded in `bridged_states`.
 ///
-/// `severity` is the kind of finding for a missing file or pillar key, which may depend on a pillar that the assessment does not have.
+/// `severity` is the kind of finding for a missing file or pillar key, which may depend on a pillar
+/// that the assessment does not have.
 fn assess_state(
     input: &AssessmentInput<'_>,
     renderer: &Renderer,

@@ -82,7 +82,8 @@ impl<'a> JinjaTag<'a> {
         })
     }
 
-    /// Returns whether the tag looks up `function` in `salt` without calling it, as in `'x.y' in salt` or `salt['x.y'] is defined`.
+    /// Returns whether the tag looks up `function` in `salt` without calling it, as in `'x.y' in
+    /// salt` or `salt['x.y'] is defined`.
     pub(super) fn tests_for(&self, function: &str) -> bool {
         let is_lookup = |(offset, _): (usize, &str)| {
             let rest = &self.text[offset + function.len()..];
@@ -92,7 +93,8 @@ impl<'a> JinjaTag<'a> {
         self.words().contains(&"salt") && self.text.match_indices(function).any(is_lookup)
     }
 
-    /// Returns whether the tag appears to read `key` from the variable or module `source`, as in `grains.key`, `grains['key']` or `salt['grains.get']('key')`.
+    /// Returns whether the tag appears to read `key` from the variable or module `source`, as in
+    /// `grains.key`, `grains['key']` or `salt['grains.get']('key')`.
     pub(super) fn reads(&self, source: &str, key: &str) -> bool {
         let mut words = self.words();
         words.retain(|word| {

@@ -11,17 +11,20 @@ use saltern_sls::{BASE, Host, Renderer, SourceLocation, pillar};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unknown, Unreached};
 use std::io;
 
-/// The directories of custom Python modules that change which states run, or how. Saltern does not load them.
+/// The directories of custom Python modules that change which states run, or how. Saltern does not
+/// load them.
 const UNSUPPORTED_MODULE_DIRS: [&str; 3] = ["_executors", "_matchers", "_proxy"];
 
-/// The directories of custom Python modules for Salt's daemons and commands. Saltern does not load them either, but states run without them.
+/// The directories of custom Python modules for Salt's daemons and commands. Saltern does not load
+/// them either, but states run without them.
 const UNUSED_MODULE_DIRS: [&str; 7] =
     ["_auth", "_beacons", "_engines", "_output", "_returners", "_runners", "_wheel"];
 
 /// Scans all files of the state tree and the pillar tree as text, and adds the results to
 /// `findings`. Also reports pillar that a minion could obtain by forging a grain.
 ///
-/// `unchecked_grains` are the grains that differ from Salt's in a way that no rendering can compare.
+/// `unchecked_grains` are the grains that differ from Salt's in a way that no rendering can
+/// compare.
 ///
 /// Fails if a tree cannot be read.
 pub(super) fn scan_trees(
@@ -115,7 +118,8 @@ pub(super) fn scan_trees(
     Ok(())
 }
 
-/// Reports that a template tests whether `function` exists. It is not built in, so the template may take another branch than in Salt.
+/// Reports that a template tests whether `function` exists. It is not built in, so the template may
+/// take another branch than in Salt.
 fn report_function_test(
     tree: &str,
     location: &SourceLocation,

@@ -26,8 +26,8 @@ use std::time::Duration;
 /// Salt's return code for a run in which a state failed.
 const RETCODE_FAILED: i32 = 2;
 
-/// The option that maps state functions, state modules or `*` to the targets of the minions on which
-/// those states may run.
+/// The option that maps state functions, state modules or `*` to the targets of the minions on
+/// which those states may run.
 const GLOBAL_CONDITIONS: &str = "global_state_conditions";
 
 impl Engine {
@@ -241,8 +241,8 @@ impl Engine {
         }))
     }
 
-    /// Returns whether the option `global_state_conditions` lets `state` run on this minion. It does
-    /// if it lists no target for the state, or if one of those targets matches.
+    /// Returns whether the option `global_state_conditions` lets `state` run on this minion. It
+    /// does if it lists no target for the state, or if one of those targets matches.
     ///
     /// Fails if a target is invalid.
     fn meets_global_conditions(&self, state: &State) -> Result<bool, FunctionError> {
@@ -364,7 +364,8 @@ fn related_state_arguments(
     ]
 }
 
-/// Builds the entry for one finished state in Salt's return. `started_at` is the time at which the run started.
+/// Builds the entry for one finished state in Salt's return. `started_at` is the time at which the
+/// run started.
 fn return_entry(finished: &FinishedState, started_at: &Zoned, test: bool) -> Value {
     let FinishedState { state, report, commands, .. } = finished;
     let start_time = started_at.time().wrapping_add(finished.started);

@@ -37,7 +37,8 @@ impl Masters for StubAgent {
 }
 
 /// Assesses how the local state tree and pillar tree would behave under Saltern. `minions` maps
-/// each minion ID to the grains that it has in Salt. Those that are not given are taken from this machine.
+/// each minion ID to the grains that it has in Salt. Those that are not given are taken from this
+/// machine.
 ///
 /// With `against_salt`, the trees are also rendered by stock Salt and compared, and templates may
 /// run commands. Without it, templates can call only read-only functions.
@@ -113,7 +114,8 @@ pub fn assess(
         .map_err(failed)
 }
 
-/// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt. This machine supplies those that are not given, and those that Saltern computes differently.
+/// Returns the grains that the minion `id` would have in Saltern, if it has `salt_grains` in Salt.
+/// This machine supplies those that are not given, and those that Saltern computes differently.
 fn grains_in_saltern(this_machine: &Context, id: &str, salt_grains: &Map) -> Map {
     let mut shared = salt_grains.clone();
     shared.retain(|name, _| !DIFFERING_GRAINS.iter().any(|grain| grain.name == name));

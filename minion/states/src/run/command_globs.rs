@@ -1,6 +1,7 @@
 //! Obeys the settings `cmd_blacklist_glob` and `cmd_whitelist_glob`.
 //!
-//! As in Salt, they restrict only the commands that an operator passes to a `cmd` function or to `state.single`. They do not apply to the commands in SLS files and templates.
+//! As in Salt, they restrict only the commands that an operator passes to a `cmd` function or to
+//! `state.single`. They do not apply to the commands in SLS files and templates.
 
 use super::controls::command_globs;
 use super::engine::RunLocation;
@@ -10,10 +11,12 @@ use saltern_wire::Value;
 use saltern_wire::catalog;
 use saltern_wire::target::Glob;
 
-/// The text that stands for the temporary file of a script in a command line. The file's real name is random, so no useful glob depends on it.
+/// The text that stands for the temporary file of a script in a command line. The file's real name
+/// is random, so no useful glob depends on it.
 const TEMPORARY_FILE: &str = "/tmp/script";
 
-/// Returns the reason why `call` must not run, or `None` if it runs no command that the settings forbid.
+/// Returns the reason why `call` must not run, or `None` if it runs no command that the settings
+/// forbid.
 pub(super) async fn refusal(
     context: &Context,
     settings: &StateSettings,
@@ -52,7 +55,8 @@ pub(super) async fn refusal(
     })
 }
 
-/// Returns the command line that `function` would run with `args`, or `None` if the settings do not apply to it.
+/// Returns the command line that `function` would run with `args`, or `None` if the settings do not
+/// apply to it.
 fn command_line(function: &str, args: &Args) -> Option<String> {
     let words = |name: &str| args.list(name).iter().map(python::text).collect::<Vec<_>>();
     let file = vec![TEMPORARY_FILE.to_owned()];

@@ -11,9 +11,9 @@
 //!                                └──▶ other version: a master decides
 //! ```
 //!
-//! **Invariants.** A job that needs a master's answer and gets none does not run, unless the cluster
-//! had no pillar when the job was submitted. A stored blackout ends only when a pillar without it has
-//! been rendered. Local calls are not jobs, and are never refused.
+//! **Invariants.** A job that needs a master's answer and gets none does not run, unless the
+//! cluster had no pillar when the job was submitted. A stored blackout ends only when a pillar
+//! without it has been rendered. Local calls are not jobs, and are never refused.
 
 use super::STACK_BYTES;
 use super::engine::{Engine, RunContext, RunLocation, failed};
@@ -43,7 +43,8 @@ const CONTROL_KEYS: [&str; 4] = [BLACKOUT_KEY, BLACKOUT_WHITELIST_KEY, "test", "
 /// The minion's latest knowledge of whether its pillar has put it into blackout.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct StoredBlackout {
-    /// The digest of the pillar version and the grains for which `whitelist` is known to be current.
+    /// The digest of the pillar version and the grains for which `whitelist` is known to be
+    /// current.
     valid_for: Option<PillarVersion>,
     /// The functions that the blackout allows, or `None` if there is no blackout.
     whitelist: Option<Vec<String>>,
@@ -98,8 +99,8 @@ pub async fn blackout_refusal(
 /// Returns whether `function` needs no current controls before it starts, because its state run
 /// fetches the pillar anyway and checks that one.
 ///
-/// `state.single` needs the current restrictions on commands, and `state.request` stores its request
-/// even if the run is refused.
+/// `state.single` needs the current restrictions on commands, and `state.request` stores its
+/// request even if the run is refused.
 fn is_checked_by_its_run(function: &str) -> bool {
     catalog::has(function, Flag::ReturnsStates)
         && !matches!(function, "state.single" | "state.request")
@@ -131,7 +132,8 @@ pub async fn current_controls(
 
 /// Returns the restrictions on commands in the minion's pillar.
 ///
-/// A pillar from the masters is not fetched. For a job, [`blackout_refusal`] has already brought the stored answer up to date.
+/// A pillar from the masters is not fetched. For a job, [`blackout_refusal`] has already brought
+/// the stored answer up to date.
 pub(super) async fn command_globs(
     context: &Context,
     settings: &StateSettings,
@@ -278,7 +280,8 @@ impl RunContext {
         controls
     }
 
-    /// Writes what `controls` say about a blackout to the data directory, unless it is there already.
+    /// Writes what `controls` say about a blackout to the data directory, unless it is there
+    /// already.
     fn store_blackout(&self, controls: &PillarControls) {
         let stored = StoredBlackout::load(&self.location);
         let is_same = stored.whitelist == controls.blackout && stored.commands == controls.commands;

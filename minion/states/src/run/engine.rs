@@ -126,7 +126,8 @@ pub(super) struct TemplateHost {
 #[derive(Default)]
 pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
 
-/// The functions that templates looked for in vain while the bridge was disabled. Salt may have them, so the run warns about each.
+/// The functions that templates looked for in vain while the bridge was disabled. Salt may have
+/// them, so the run warns about each.
 #[derive(Default)]
 pub(super) struct MissingFunctions(pub RefCell<BTreeSet<String>>);
 
@@ -703,7 +704,8 @@ mod tests {
         }
     }
 
-    /// Pillar templates need these functions on masters, which have no modules. The tests of `saltern-minion call` compare the two implementations.
+    /// Pillar templates need these functions on masters, which have no modules. The tests of
+    /// `saltern-minion call` compare the two implementations.
     #[test]
     fn only_these_functions_are_implemented_by_both_the_renderer_and_a_module() {
         let rows = catalog::all().filter(|entry| entry.runner != Runner::Engine);

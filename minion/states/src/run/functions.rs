@@ -154,8 +154,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Runs the function `state.<verb>`, and returns the errors that keep its run from starting as its
-    /// value.
+    /// Runs the function `state.<verb>`, and returns the errors that keep its run from starting as
+    /// its value.
     pub(super) fn run_states(&self, verb: &str, args: &Args) -> FunctionResult {
         self.run_state_function(verb, args).or_else(|error| match error {
             StateRunError::Messages(messages, retcode) => {
@@ -168,8 +168,8 @@ impl Engine {
     /// Checks whether the grain `state_runs_disabled` forbids the call of `state.<verb>`. Returns
     /// Salt's result for a disabled highstate, or `None` if the run may start.
     ///
-    /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is a
-    /// plan, a deployment or `startup_states`, whose job must not be recorded as a success.
+    /// Fails if an SLS that the call names is disabled. Also fails for a disabled highstate that is
+    /// a plan, a deployment or `startup_states`, whose job must not be recorded as a success.
     fn check_disabled(&self, verb: &str, args: &Args) -> Result<Option<Value>, StateRunError> {
         let is_unattended = matches!(verb, "plan" | "apply_plan" | "deploy")
             || args.internal(STARTUP_KEYWORD).is_some();
@@ -209,8 +209,8 @@ impl Engine {
         Ok(Some(json!({"name": message, "result": "False", "comment": "Disabled"})))
     }
 
-    /// Returns whether the result of `state.<verb>` must leave out the states that succeeded without
-    /// changes, because of the argument `terse` or the setting `state_data`.
+    /// Returns whether the result of `state.<verb>` must leave out the states that succeeded
+    /// without changes, because of the argument `terse` or the setting `state_data`.
     fn is_terse(
         &self,
         verb: &str,
@@ -341,7 +341,8 @@ impl Engine {
         let keep_key_order = true;
         let document = match verb {
             "single" => {
-                // As in Salt, `__env__` is the environment of the state, and `saltenv` overrides it.
+                // As in Salt, `__env__` is the environment of the state, and `saltenv` overrides
+                // it.
                 if args.internal("__env__").is_some() {
                     args.saltenv().clone_into(&mut environment);
                 }

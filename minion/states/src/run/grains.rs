@@ -1,6 +1,7 @@
 //! Changes the grains during a call, so that later states and templates see the new values.
 //!
-//! A minion with masters passes each change to its agent, which stores and reports it. A masterless call writes the same file in the data directory itself.
+//! A minion with masters passes each change to its agent, which stores and reports it. A masterless
+//! call writes the same file in the data directory itself.
 
 use super::engine::{RunContext, failed};
 use saltern_modules::dir::MinionDataDir;
@@ -73,7 +74,8 @@ impl RunContext {
         dir.store_grains(&assigned).map_err(failed)
     }
 
-    /// Makes `new` the grains of this call. Only the grains that differ are replaced in the renderer, so changes that templates have made to the others survive.
+    /// Makes `new` the grains of this call. Only the grains that differ are replaced in the
+    /// renderer, so changes that templates have made to the others survive.
     fn replace_grains(&self, new: Map) {
         let new = Arc::new(new);
         let old = self.grains.replace(Arc::clone(&new));

@@ -1,4 +1,5 @@
-//! Evaluates the limits of built-in execution functions for a minion, and words the refusals. The limits themselves are declared in `saltern_modules`.
+//! Evaluates the limits of built-in execution functions for a minion, and words the refusals. The
+//! limits themselves are declared in `saltern_modules`.
 
 use crate::policy;
 use crate::settings::{SaltSettings, StateSettings};
@@ -19,7 +20,8 @@ pub(super) fn lookup(minion: &Minion, layer: Layer, key: &str) -> Option<Value> 
     lookup_path(data, &key.into(), ":").as_ref().map(to_json)
 }
 
-/// Returns whether `call` reaches a limit, or could do so with some pillar. This needs no engine, so that most calls of functions such as `cmd.run` do not have to start one.
+/// Returns whether `call` reaches a limit, or could do so with some pillar. This needs no engine,
+/// so that most calls of functions such as `cmd.run` do not have to start one.
 pub(super) fn may_be_reached(
     context: &Context,
     settings: &StateSettings,
@@ -47,7 +49,8 @@ pub(super) fn call_refusals(
     found.iter().map(|unsupported| call_refusal(settings, &call.function, unsupported)).collect()
 }
 
-/// Returns the error for a call of `function` that requests the feature `unsupported`. The kind of the error says whether the bridge would solve it.
+/// Returns the error for a call of `function` that requests the feature `unsupported`. The kind of
+/// the error says whether the bridge would solve it.
 pub(super) fn call_refusal(
     settings: &SaltSettings,
     function: &str,

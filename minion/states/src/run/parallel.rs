@@ -2,7 +2,8 @@
 //!
 //! An engine belongs to one thread, so each such state gets a new one. That engine starts with a
 //! copy of the run's options, grains, pillar, secrets and environment variables, and reads the same
-//! revisions. As with Salt's processes, nothing that the state changes in this copy reaches the other states.
+//! revisions. As with Salt's processes, nothing that the state changes in this copy reaches the
+//! other states.
 //!
 //! **Invariant.** No thread outlives its run.
 
@@ -68,8 +69,8 @@ impl ParallelStates {
             || configured.is_some_and(|max| max > 0 && self.0.len() as u64 >= max)
     }
 
-    /// Detaches the current state from `run` and starts it on a new thread. `run_started` is the time
-    /// on the monotonic clock from which the run counts.
+    /// Detaches the current state from `run` and starts it on a new thread. `run_started` is the
+    /// time on the monotonic clock from which the run counts.
     ///
     /// Fails if the pillar is unavailable. The state then stays in `run`.
     pub(super) fn start(
@@ -103,7 +104,8 @@ impl ParallelStates {
         match thread.spawn(work) {
             Ok(thread) => self.0.push(Worker { state, thread, stopper }),
             Err(error) => {
-                tracing::error!(%error, "cannot start a thread for a parallel state; lower state_max_parallel");
+                tracing::error!(%error, "cannot start a thread for a parallel state; lower \
+                                         state_max_parallel");
                 run.attach(state, None);
             }
         }

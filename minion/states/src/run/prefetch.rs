@@ -81,7 +81,9 @@ impl Engine {
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Returns the errors with which [`Engine::prefetch`] would reject a run of `state` on `minion`, if the masters had the files of the local state tree. With `generates_content`, this includes a missing pillar key.
+    /// Returns the errors with which [`Engine::prefetch`] would reject a run of `state` on
+    /// `minion`, if the masters had the files of the local state tree. With `generates_content`,
+    /// this includes a missing pillar key.
     ///
     /// Fails if the tree cannot be read.
     pub(super) fn find_missing_inputs(

@@ -1,8 +1,8 @@
-//! Requested state runs, which `state.request` stores on the minion and `state.run_request` applies,
-//! and `saltutil.clear_cache`, which also removes them.
+//! Requested state runs, which `state.request` stores on the minion and `state.run_request`
+//! applies, and `saltutil.clear_cache`, which also removes them.
 //!
-//! A request stores only the arguments of a run and the result of its dry run. Unlike a plan, it pins
-//! no revision and does not restrict what the later run changes.
+//! A request stores only the arguments of a run and the result of its dry run. Unlike a plan, it
+//! pins no revision and does not restrict what the later run changes.
 
 use super::engine::{Engine, RunContext, failed};
 use crate::files;

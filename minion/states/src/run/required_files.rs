@@ -37,7 +37,8 @@ pub(super) struct TreeFile {
     pub path: String,
 }
 
-/// A function that returns whether an entry of the state tree is a file and not a directory, or `None` if there is no such entry.
+/// A function that returns whether an entry of the state tree is a file and not a directory, or
+/// `None` if there is no such entry.
 pub(super) type EntryLookup<'a> = &'a dyn Fn(&TreeFile) -> io::Result<Option<bool>>;
 
 /// The files that one state needs from the masters' state tree, as far as its arguments show.

@@ -119,8 +119,8 @@ impl Engine {
         }
     }
 
-    /// Returns the reasons why `state` cannot run on `minion` with built-in functions alone. `custom_python`
-    /// lists the state tree's own modules, which override built-in functions.
+    /// Returns the reasons why `state` cannot run on `minion` with built-in functions alone.
+    /// `custom_python` lists the state tree's own modules, which override built-in functions.
     pub(super) fn find_problems(
         &self,
         custom_python: &CustomModules,
@@ -291,8 +291,8 @@ fn is_read_only(function: &str) -> bool {
 }
 
 /// Describes each feature that the state's arguments request and that no built-in state function
-/// supports. These are `provider`, and binary data anywhere but in the `contents` of `file.managed`.
-/// The limits of single functions are declared in their modules.
+/// supports. These are `provider`, and binary data anywhere but in the `contents` of
+/// `file.managed`. The limits of single functions are declared in their modules.
 fn salt_only_features(function: &modules::StateFunction, state: &State) -> Vec<String> {
     let takes_binary = |key: &str| function.name == "file.managed" && key == "contents";
     let binary = state.chunk.iter().filter(|(key, value)| is_binary(value) && !takes_binary(key));

@@ -9,7 +9,8 @@ fn sandbox() -> StateSandbox {
         ("pillar/top.sls", "base: {'*': [a]}"),
         (
             "pillar/a.sls",
-            "{hash_type: md5, app.list: [b], master: {colour: red}, key: 'sdb://db/x', db: {driver: env}}",
+            "{hash_type: md5, app.list: [b], master: {colour: red}, key: 'sdb://db/x', db: \
+             {driver: env}}",
         ),
     ]);
     let options = "salt_options: {app.list: [a], pki_dir: /keys}\nmaster: m1:7\n";
@@ -47,7 +48,8 @@ fn functions_that_read_settings_or_calculate_return_what_salt_does() {
         ("hashutil.base64_encodestring get", json!("Z2V0\n")),
         ("hashutil.base64_b64decode Z2V0", json!("get")),
         (
-            "hashutil.hmac_signature a b challenge_hmac=y0SLRAxCrIrQhPyKh5XJj1t4AjWcMF6r1X7Nsg4kiJY=",
+            "hashutil.hmac_signature a b \
+             challenge_hmac=y0SLRAxCrIrQhPyKh5XJj1t4AjWcMF6r1X7Nsg4kiJY=",
             json!(true),
         ),
         ("network.reverse_ip 10.0.1.2", json!("2.1.0.10.in-addr.arpa")),

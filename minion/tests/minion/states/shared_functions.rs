@@ -76,7 +76,8 @@ fn the_sys_functions_describe_the_built_in_functions() {
     }
 
     assert_eq!(sandbox.call("sys.state_argspec test")["test.nop"]["kwargs"], true);
-    let advice = "no function matches no.such; check the name, or set `salt_bridge: true` if only Salt has the function";
+    let advice = "no function matches no.such; check the name, or set `salt_bridge: true` if only \
+                  Salt has the function";
     sandbox.assert_fails("sys.doc no.such", 1, &[advice]);
 }
 

@@ -94,7 +94,8 @@ struct ComparisonCase {
 
 impl ComparisonCase {
     /// Writes the state files and pillar files of the JSON request `question` into `dir`, and
-    /// prepares a minion with the grains from `jepsen/salt/grains.json`, or with those of this host if the request asks for them.
+    /// prepares a minion with the grains from `jepsen/salt/grains.json`, or with those of this host
+    /// if the request asks for them.
     fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] =

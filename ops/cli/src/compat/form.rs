@@ -111,8 +111,8 @@ impl SaltFormat {
     }
 }
 
-/// Formats returns of `sys.doc` as Salt's `--doc` does: each name on a line, followed by its text. A
-/// function that several minions have is shown once.
+/// Formats returns of `sys.doc` as Salt's `--doc` does: each name on a line, followed by its text.
+/// A function that several minions have is shown once.
 pub fn documentation<'a>(returns: impl IntoIterator<Item = &'a Value>) -> String {
     let texts: BTreeMap<&String, &Value> =
         returns.into_iter().filter_map(Value::as_object).flatten().collect();

@@ -7,7 +7,8 @@
 //!
 //! These commands use the master that `--config-dir` configures, or the masters in `SALTERN_SERVER`
 //! and the related variables, or else the socket of this machine's master. A Salt flag that Saltern
-//! does not support is never ignored. It is rejected with the explanation in its [`UnsupportedFlag`].
+//! does not support is never ignored. It is rejected with the explanation in its
+//! [`UnsupportedFlag`].
 //!
 //! `ops/docs/reference/differences-from-salt.md` lists the intended differences from Salt. The
 //! tests read that page: the output must equal each transcript of stock Salt byte for byte, unless
@@ -141,8 +142,8 @@ pub fn salt_command_from_path(program_path: &str) -> Option<SaltCommand> {
 /// Options that Salt's programs have in common.
 #[derive(Debug, Clone, clap::Args)]
 pub struct CommonOptions {
-    /// The directory of Saltern's configuration. salt-call reads its minion.yaml. The other programs
-    /// connect to the socket that its master.yaml names
+    /// The directory of Saltern's configuration. salt-call reads its minion.yaml. The other
+    /// programs connect to the socket that its master.yaml names
     #[arg(short, long, value_name = "DIR")]
     pub config_dir: Option<std::path::PathBuf>,
     /// The output format

@@ -160,7 +160,8 @@ impl Arguments {
         self.function.as_deref().unwrap_or_default()
     }
 
-    /// Turns `--doc [TARGET [NAME]]` into a call of `sys.doc`. Fails if there is more than one name.
+    /// Turns `--doc [TARGET [NAME]]` into a call of `sys.doc`. Fails if there is more than one
+    /// name.
     fn expand_doc(&mut self) -> Result<(), CliError> {
         let name = self.function.replace("sys.doc".into()).filter(|name| name != "sys.doc");
         self.arguments.extend(name);
@@ -168,8 +169,8 @@ impl Arguments {
         if self.arguments.len() > 1 { Err(super::too_many_doc_names()) } else { Ok(()) }
     }
 
-    /// Returns the number of minions from which a job without `--batch` runs in batches. As in Salt,
-    /// a limit of 1 is no limit.
+    /// Returns the number of minions from which a job without `--batch` runs in batches. As in
+    /// Salt, a limit of 1 is no limit.
     fn safe_limit(&self) -> Option<u32> {
         Some(self.batch_safe_limit).filter(|limit| *limit > 1 && self.batch.is_none())
     }
@@ -219,8 +220,8 @@ impl Arguments {
 ///
 /// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    // JSON output must be a single document, so it implies `--static`. A batch can take hours, so it
-    // reports its progress as in Salt.
+    // JSON output must be a single document, so it implies `--static`. A batch can take hours, so
+    // it reports its progress as in Salt.
     arguments.at_end |= arguments.common.is_json() && arguments.batch.is_none();
 
     if arguments.doc {

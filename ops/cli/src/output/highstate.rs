@@ -382,8 +382,8 @@ impl<'a> ParsedState<'a> {
     }
 }
 
-/// Merges the `states` that have the same module, ID, SLS and result. Returns the tag and the data of
-/// each remaining state, in the order of the run.
+/// Merges the `states` that have the same module, ID, SLS and result. Returns the tag and the data
+/// of each remaining state, in the order of the run.
 fn compress_ids(states: &[ParsedState<'_>]) -> Vec<(String, Value)> {
     let mut groups: Vec<Vec<&ParsedState<'_>>> = Vec::new();
     let mut positions = BTreeMap::new();

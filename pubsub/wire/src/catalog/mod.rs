@@ -25,7 +25,8 @@ pub use parameter::{
     ANY_TEXT, ANYTHING, Parameter, ParameterKind, by_name, by_position, text, usage, value,
 };
 
-/// The modules in which Salt has further functions that can run any function, or reveal the configuration or the pillar. A permission such as `test.*` is not meant to allow that.
+/// The modules in which Salt has further functions that can run any function, or reveal the
+/// configuration or the pillar. A permission such as `test.*` is not meant to allow that.
 const SENSITIVE_MODULES: [&str; 4] = ["config", "cp", "pillar", "test"];
 
 /// A row of the catalog, which describes one built-in execution function.
@@ -102,7 +103,9 @@ pub fn is_in_state_module(function: &str) -> bool {
     function.starts_with("state.")
 }
 
-/// Returns whether `function` belongs to a module whose built-in functions are less powerful than Salt's. A caller of a function in it that is not built in also needs unrestricted permission for `cmd.run`.
+/// Returns whether `function` belongs to a module whose built-in functions are less powerful than
+/// Salt's. A caller of a function in it that is not built in also needs unrestricted permission for
+/// `cmd.run`.
 pub fn is_in_sensitive_module(function: &str) -> bool {
     function.split_once('.').is_some_and(|(module, _)| SENSITIVE_MODULES.contains(&module))
 }

@@ -155,8 +155,8 @@ impl GrainPattern {
         Ok(search.at_any_path(grains, 0, &self.delimiter)? == Some(true))
     }
 
-    /// Returns whether the pattern matches `pillar`. If its secrets are `masked`, returns `None` for
-    /// a result that depends on one.
+    /// Returns whether the pattern matches `pillar`. If its secrets are `masked`, returns `None`
+    /// for a result that depends on one.
     pub(super) fn matches_pillar(
         &self,
         pillar: &Map,
@@ -317,8 +317,8 @@ impl Search<'_> {
         Ok(Lookup::Absent)
     }
 
-    /// Looks `key` up in the first mapping among `items` that has it, or else uses it as an index. A
-    /// negative index counts from the end.
+    /// Looks `key` up in the first mapping among `items` that has it, or else uses it as an index.
+    /// A negative index counts from the end.
     fn look_up_in_list<'v>(
         &mut self,
         items: &'v [Value],

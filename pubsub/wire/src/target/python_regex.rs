@@ -1,9 +1,9 @@
 //! Decides how a regular expression that was written for Python is matched.
 //!
 //! Most expressions run on the automaton of [`super::regex`], whose steps can be counted. Those
-//! that it cannot parse, such as look-around and back-references, run on a backtracking engine. That
-//! engine's memory cannot be budgeted, so only the targets of a state or pillar tree may use it.
-//! Syntax that has another meaning in Python is rejected.
+//! that it cannot parse, such as look-around and back-references, run on a backtracking engine.
+//! That engine's memory cannot be budgeted, so only the targets of a state or pillar tree may use
+//! it. Syntax that has another meaning in Python is rejected.
 
 use super::budget::{Budget, OverBudget};
 use super::regex::Regex;

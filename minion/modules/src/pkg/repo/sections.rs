@@ -104,7 +104,8 @@ impl Section {
     }
 }
 
-/// Parses the sections of the `.repo` files in `dir`. An indented line continues the previous setting.
+/// Parses the sections of the `.repo` files in `dir`. An indented line continues the previous
+/// setting.
 pub(super) fn sections(host: &Host, dir: &str) -> Result<Vec<Section>, FunctionError> {
     let mut sections: Vec<Section> = Vec::new();
     for path in host

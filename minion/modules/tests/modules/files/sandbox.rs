@@ -35,7 +35,8 @@ pub struct Sandbox {
 pub struct DirectoryTree(pub PathBuf);
 
 impl DirectoryTree {
-    /// Runs `grains.items` or a function that sets grains. The grains are in the file `grains` of this directory, which is written as in a minion's data directory.
+    /// Runs `grains.items` or a function that sets grains. The grains are in the file `grains` of
+    /// this directory, which is written as in a minion's data directory.
     fn call_grains(&self, call: &Invocation) -> FunctionResult {
         let failed = |error: DataDirError| FunctionError::Failed(error.to_string());
         let dir = MinionDataDir::at(std::sync::Arc::new(SystemDisk), &self.0);

@@ -46,11 +46,14 @@ const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf des
 
 /// The Salt modules in which the parameter `name` is never a path, separated by spaces. In every
 /// other module it counts as one.
-const MODULES_WITHOUT_PATH_NAME: &str = "alias alternatives cmd cron debconf docker_container docker_image docker_network environ gem git \
-     grains group host iptables kmod locale mine module mysql_database mysql_grants mysql_user pip pkg \
-     pkgrepo postgres_database postgres_extension postgres_group postgres_privileges \
-     postgres_schema postgres_tablespace postgres_user service shadow ssh_auth ssh_known_hosts state \
-     supervisord sysctl test timezone user webutil";
+const MODULES_WITHOUT_PATH_NAME: &str = "alias alternatives cmd cron debconf docker_container \
+                                         docker_image docker_network environ gem git grains group \
+                                         host iptables kmod locale mine module mysql_database \
+                                         mysql_grants mysql_user pip pkg pkgrepo postgres_database \
+                                         postgres_extension postgres_group postgres_privileges \
+                                         postgres_schema postgres_tablespace postgres_user service \
+                                         shadow ssh_auth ssh_known_hosts state supervisord sysctl \
+                                         test timezone user webutil";
 
 /// One row of `paths.txt`: a call of a function or state in which one path argument leads through a
 /// symbolic link that the test plants.

@@ -1,4 +1,5 @@
-//! Tests of the execution functions for the hosts, aliases, INI, SSH and shadow files, the data store and the environment.
+//! Tests of the execution functions for the hosts, aliases, INI, SSH and shadow files, the data
+//! store and the environment.
 
 use super::{assert_calls_return, host};
 use crate::files::sandbox::{Sandbox, is_root};

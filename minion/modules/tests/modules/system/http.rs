@@ -31,7 +31,8 @@ fn a_query_sends_its_method_parameters_headers_and_credentials() {
 
     host.call(&format!(
         "http.query {url}/a?b=1 PUT 'params={{c: d e&}}' 'data={{f: 1}}' username=ada password=x \
-         'header_dict={{Content-Type: text/plain}}' 'header_list=[\"X-Id: 7\", \"X-Empty:\"]' agent=probe"
+         'header_dict={{Content-Type: text/plain}}' 'header_list=[\"X-Id: 7\", \"X-Empty:\"]' \
+         agent=probe"
     ));
 
     let request = requests.recv().expect("a request");

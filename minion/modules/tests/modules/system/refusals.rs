@@ -117,7 +117,8 @@ fn wrong_arguments_are_refused_with_the_usage() {
         (
             "virtualenv.managed",
             json!({"name": "/env", "venv_bin": "python3", "never_download": true}),
-            "Python's venv module supports neither extra_search_dir nor never_download; remove them",
+            "Python's venv module supports neither extra_search_dir nor never_download; remove \
+             them",
         ),
         (
             "webutil.user_exists",

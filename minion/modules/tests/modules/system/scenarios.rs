@@ -10,7 +10,8 @@ use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
 /// The programs that are replaced by the script `tool`, which records or replays their calls.
-const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm zypper pacman systemctl rc-service rc-update crontab curl";
+const TOOLS: &str = "apt-cache apt-get dpkg-query dnf rpm zypper pacman systemctl rc-service \
+                     rc-update crontab curl";
 
 /// Runs the scenario for `provider` (such as "apt" or "systemd"), and returns the transcript of the
 /// commands that it ran.

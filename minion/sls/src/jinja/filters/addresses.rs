@@ -197,7 +197,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Keeps the addresses that are in the argument `networks`, in a list or in each list of a map. As in Salt, an address appears once for each network that contains it.
+/// Keeps the addresses that are in the argument `networks`, in a list or in each list of a map. As
+/// in Salt, an address appears once for each network that contains it.
 fn filter_by_networks(value: Value, arguments: &Arguments) -> Result {
     let given = arguments.required(0, "networks")?;
     if given.is_none() {

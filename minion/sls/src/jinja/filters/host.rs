@@ -1,6 +1,7 @@
 //! Filters that need the [`Host`] for the time, for random numbers or to read the machine.
 //!
-//! A filter reads the machine only through an execution function. It is therefore subject to the same rules as a call of that function in a template.
+//! A filter reads the machine only through an execution function. It is therefore subject to the
+//! same rules as a call of that function in a template.
 
 use super::{Arguments, Result, add_filter};
 use crate::data::{Value, from_json, iterate, python_str, template_error};
@@ -13,7 +14,8 @@ use minijinja::Environment;
 use minijinja::value::{Kwargs, Rest};
 use saltern_wire::function::Invocation;
 
-/// The filters that pass their value and their arguments to an execution function, with that function.
+/// The filters that pass their value and their arguments to an execution function, with that
+/// function.
 const FUNCTION_FILTERS: [(&str, &str); 6] = [
     ("file_hashsum", "file.get_hash"),
     ("http_query", "http.query"),
@@ -70,9 +72,11 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     }
 }
 
-/// Runs the execution function that implements `filter`. `values` are the filtered value and the filter's arguments.
+/// Runs the execution function that implements `filter`. `values` are the filtered value and the
+/// filter's arguments.
 ///
-/// A master has none of these functions. It passes the filter to stock Salt if the bridge is enabled, and fails otherwise.
+/// A master has none of these functions. It passes the filter to stock Salt if the bridge is
+/// enabled, and fails otherwise.
 fn call_function(filter: &str, function: &str, values: &[Value]) -> Result {
     let Some(text) = values.first().and_then(Value::as_str) else {
         return Err(template_error(format!("the filter {filter} needs a string")));

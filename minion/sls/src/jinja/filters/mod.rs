@@ -154,8 +154,8 @@ fn add_data_filters(environment: &mut Environment<'_>) {
 
     environment.add_filter("skip", |_: Value| "");
 
-    // The method itself tracks what it derives from secrets and untrusted strings. As in Salt, a method that
-    // does not exist gives none. One that only Python has is an error.
+    // The method itself tracks what it derives from secrets and untrusted strings. As in Salt, a
+    // method that does not exist gives none. One that only Python has is an error.
     environment.add_filter(
         "method_call",
         |state: &mut State<'_, '_>,

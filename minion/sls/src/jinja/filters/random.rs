@@ -1,6 +1,8 @@
-//! Filters that draw random values. The numbers come from the [`Host`], unless the template gives a seed.
+//! Filters that draw random values. The numbers come from the [`Host`], unless the template gives a
+//! seed.
 //!
-//! With a seed, `random_sample` and `random_shuffle` choose the same items as Salt does. A tree relies on that to spread minions over servers, so any other order would change its files.
+//! With a seed, `random_sample` and `random_shuffle` choose the same items as Salt does. A tree
+//! relies on that to spread minions over servers, so any other order would change its files.
 
 use super::{Arguments, Result, add_filter, digest};
 use crate::data::{Value, ValueKind, iterate, list_of, python_str, template_error};
@@ -19,7 +21,8 @@ enum Generator {
     Seeded(MersenneTwister),
 }
 
-/// The generator MT19937 by Matsumoto and Nishimura, which Python's module `random` uses. Its numbers are predictable.
+/// The generator MT19937 by Matsumoto and Nishimura, which Python's module `random` uses. Its
+/// numbers are predictable.
 struct MersenneTwister {
     state: Vec<u32>,
     /// The index of the word in `state` that is replaced next.
@@ -27,7 +30,8 @@ struct MersenneTwister {
 }
 
 impl Generator {
-    /// Creates the generator for the argument `seed` at `position`. Fails if the seed is neither a string nor none.
+    /// Creates the generator for the argument `seed` at `position`. Fails if the seed is neither a
+    /// string nor none.
     fn for_seed(arguments: &Arguments, position: usize) -> Result<Self> {
         let Some(seed) = arguments.get(position, "seed").filter(|seed| !seed.is_none()) else {
             return Ok(Self::Host(current_host()?));
@@ -36,7 +40,8 @@ impl Generator {
             template_error("the seed of random_sample and random_shuffle must be a string")
         })?;
 
-        // Salt gives Python the seed's digest in hexadecimal. Python appends the digest of that text, and reads all bytes as one big-endian number.
+        // Salt gives Python the seed's digest in hexadecimal. Python appends the digest of that
+        // text, and reads all bytes as one big-endian number.
         let mut bytes = hex::encode(Sha512::digest(seed)).into_bytes();
         let appended = Sha512::digest(&bytes);
         bytes.extend_from_slice(&appended);
@@ -61,7 +66,8 @@ impl Generator {
 
     /// Returns `size` different items of `items`, which must have at least that many.
     fn sample(&mut self, mut items: Vec<Value>, size: usize) -> Vec<Value> {
-        // Python picks one of two algorithms by the memory that they need, and they use the numbers differently.
+        // Python picks one of two algorithms by the memory that they need, and they use the numbers
+        // differently.
         let mut table_size = 0;
         if size > 5 {
             table_size = 1;
@@ -86,7 +92,8 @@ impl Generator {
 }
 
 impl MersenneTwister {
-    /// Creates a generator as the reference implementation's `init_by_array` does. `key` must have from 1 to [`STATE_WORDS`] words.
+    /// Creates a generator as the reference implementation's `init_by_array` does. `key` must have
+    /// from 1 to [`STATE_WORDS`] words.
     fn new(key: &[u32]) -> Self {
         let scramble = |word: u32, factor: u32| (word ^ (word >> 30)).wrapping_mul(factor);
 

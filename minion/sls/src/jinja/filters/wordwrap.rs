@@ -21,7 +21,8 @@ impl Wrapping {
     fn wrap(&self, paragraph: &str) -> Vec<String> {
         let characters: Vec<char> = paragraph.chars().collect();
 
-        // The rest of a long word is tested again for every line. A count of the visible characters before each position makes that test take constant time.
+        // The rest of a long word is tested again for every line. A count of the visible characters
+        // before each position makes that test take constant time.
         let mut visible_before = vec![0];
         for (at, character) in characters.iter().enumerate() {
             visible_before.push(visible_before[at] + usize::from(!character.is_whitespace()));

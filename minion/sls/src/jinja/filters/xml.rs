@@ -1,6 +1,8 @@
 //! The filter `xml`, which writes a map as an XML document.
 //!
-//! The map's key names the root element. Below it, a map becomes a child element, and a list becomes one element for each item. Any other value of a map becomes an attribute, and an item of a list becomes the text of its element.
+//! The map's key names the root element. Below it, a map becomes a child element, and a list
+//! becomes one element for each item. Any other value of a map becomes an attribute, and an item of
+//! a list becomes the text of its element.
 
 use super::{Result, add_filter, is_list};
 use crate::data::{Value, ValueKind, iterate, pairs, python_str, template_error};
@@ -16,7 +18,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         let entries = if value.kind() == ValueKind::Map { pairs(&value) } else { Vec::new() };
         let Some((name, content)) = entries.iter().rfind(|(_, content)| !is_list(content)) else {
             return Err(template_error(
-                "Value is not a dict or list. Cannot render as XML; the filter xml needs a dictionary whose key names the root element",
+                "Value is not a dict or list. Cannot render as XML; the filter xml needs a \
+                 dictionary whose key names the root element",
             ));
         };
 
@@ -26,7 +29,8 @@ pub(super) fn register(environment: &mut Environment<'_>) {
     });
 }
 
-/// Writes the elements called `name` that `content` stands for, indented by `indent` spaces. `depth` counts the maps and lists around `content`.
+/// Writes the elements called `name` that `content` stands for, indented by `indent` spaces.
+/// `depth` counts the maps and lists around `content`.
 fn write_elements(
     out: &mut String,
     name: &str,

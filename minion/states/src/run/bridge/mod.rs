@@ -153,7 +153,8 @@ impl RunContext {
         }))
     }
 
-    /// Sends one request to stock Salt, with the grains, pillar and environment variables of this run.
+    /// Sends one request to stock Salt, with the grains, pillar and environment variables of this
+    /// run.
     ///
     /// If the run has installed software since Salt loaded its modules, Salt reloads them first.
     pub(super) fn request_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {

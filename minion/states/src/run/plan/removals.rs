@@ -51,8 +51,8 @@ impl Removals {
         let removed = removed_paths(&report.changes);
         self.paths.extend(removed.map(|path| (path.into(), state.id.clone())));
 
-        // A state that would edit the file will find it missing, which must not count as a change of
-        // the host.
+        // A state that would edit the file will find it missing, which must not count as a change
+        // of the host.
         if let Some(remover) = remover
             && report.result.is_none()
             && let Some(changes) = report.changes.as_object_mut()

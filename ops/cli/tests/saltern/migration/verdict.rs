@@ -7,7 +7,9 @@ const BUILT_IN: &str = "You can switch: everything is built in.";
 const DO_NOT_SWITCH: &str = "Do not switch yet";
 const UNKNOWN: &str = "Run shadow mode before you switch";
 
-/// Assesses a tree whose top file assigns `a.sls`, for the minion `h` with these `grains`. `sls` is the text of that file, which further `-- PATH` lines may follow. Asserts that the report contains `expected`, and returns it.
+/// Assesses a tree whose top file assigns `a.sls`, for the minion `h` with these `grains`. `sls` is
+/// the text of that file, which further `-- PATH` lines may follow. Asserts that the report
+/// contains `expected`, and returns it.
 #[track_caller]
 fn assess(sls: &str, grains: &str, verdict: &str, expected: &[&str]) -> String {
     let files = format!(

@@ -1,6 +1,7 @@
 //! The rows of `mount.*`.
 //!
-//! The device of a FUSE file system names a program, so choosing a device counts as running code. So does `config`, with which a caller could read or delete lines of any file.
+//! The device of a FUSE file system names a program, so choosing a device counts as running code.
+//! So does `config`, with which a caller could read or delete lines of any file.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
@@ -39,7 +40,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "mount.mount",
         parameters: parameters!(
-            "name, device=None, mkmnt=False, fstype='', opts: any='defaults', user=None, util='mount'"
+            "name, device=None, mkmnt=False, fstype='', opts: any='defaults', user=None, \
+             util='mount'"
         ),
         runner: Runner::Module,
         flags: &[Flag::RunsCodeIn("device")],

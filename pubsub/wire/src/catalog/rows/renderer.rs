@@ -1,12 +1,16 @@
-//! The rows of functions that need only their arguments, the state tree and the minion's data. The template renderer implements them, for templates and for jobs alike. More rows of `config.*`, `cp.*` and `pillar.*` are in `engine.rs`.
+//! The rows of functions that need only their arguments, the state tree and the minion's data. The
+//! template renderer implements them, for templates and for jobs alike. More rows of `config.*`,
+//! `cp.*` and `pillar.*` are in `engine.rs`.
 
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
 
-/// The flags of a function that changes nothing. It still needs revisions, because the renderer may load the pillar.
+/// The flags of a function that changes nothing. It still needs revisions, because the renderer may
+/// load the pillar.
 const READS: &[Flag] = &[Flag::AllowedInShadow, Flag::NeedsRevisions];
 
-/// The flags of a function that tests pillar values against a pattern. Repeated calls can spell out a secret, which masking cannot prevent.
+/// The flags of a function that tests pillar values against a pattern. Repeated calls can spell out
+/// a secret, which masking cannot prevent.
 const READS_SECRETS: &[Flag] = &[Flag::RevealsSecrets, Flag::NeedsRevisions];
 
 pub(super) const ROWS: &[Entry] = &[
@@ -40,7 +44,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "config.option",
         parameters: parameters!(
-            "value, default: any=None, omit_opts=False, omit_grains=False, omit_pillar=False, omit_master=False, omit_all=False, wildcard=False"
+            "value, default: any=None, omit_opts=False, omit_grains=False, omit_pillar=False, \
+             omit_master=False, omit_all=False, wildcard=False"
         ),
         runner: Runner::Engine,
         flags: READS,

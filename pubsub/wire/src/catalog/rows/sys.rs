@@ -3,7 +3,8 @@
 use crate::catalog::{Entry, Flag, Runner};
 use crate::parameters;
 
-/// The flags of a function that describes other functions. With the bridge, those include the custom modules of the state tree.
+/// The flags of a function that describes other functions. With the bridge, those include the
+/// custom modules of the state tree.
 const DESCRIBES: &[Flag] = &[Flag::StrictlyReadOnly, Flag::NeedsRevisions];
 
 pub(super) const ROWS: &[Entry] = &[

@@ -454,9 +454,10 @@ fn systemd_restarts_reloads_and_masks() {
         machine.assert_converges("service.running", json!({"name": "script"}));
 
         // Disabling a plain init script removes its links.
-        machine
-            .sh("printf '### BEGIN INIT INFO\\n# Provides: script\\n# Default-Start: 2 3 4 5\\n\
-                    # Default-Stop: 0 6\\n### END INIT INFO\\n' >> /etc/init.d/script");
+        machine.sh("printf '### BEGIN INIT INFO\\n\
+                 # Provides: script\\n\
+                 # Default-Start: 2 3 4 5\\n\
+                 # Default-Stop: 0 6\\n### END INIT INFO\\n' >> /etc/init.d/script");
         machine.assert_converges("service.enabled", json!({"name": "script"}));
         machine.assert_converges("service.dead", json!({"name": "script", "enable": false}));
         assert_eq!(machine.sh("find /etc/rc?.d -name '*script'"), "");
