@@ -45,7 +45,9 @@ pub(super) fn register(environment: &mut Environment<'_>) {
         Ok(pick_random(host, &iterate(&value)?).unwrap_or_default())
     });
     add_host_filter(&["random_str"], |host, value, _| {
-        random_string(host, &Arguments::from_values(&[value]))
+        // Unlike `random.get_str`, the filter uses only the characters of Base64.
+        let characters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+        random_string(host, &Arguments::from_values(&[value, Value::from(characters)]))
     });
 
     add_host_filter(&["which"], |host, value, _| {
