@@ -16,9 +16,10 @@ RUN_OUTCOMES = ["pass", "wording", "missing", "difference", "unexplained"]
 JUDGED_OUTCOMES = [*RUN_OUTCOMES, "excluded"]
 
 # The messages with which Saltern refuses a function, an argument or a flag. Many tests would pass
-# after one, because they expect any error or check only that something has not happened.
+# after one, because they expect any error or check only that something has not happened. The
+# warning about a function "which is not built in" is not a refusal.
 REFUSAL = re.compile(
-    "is not (built in|available|supported)|does not support|invalid function name"
+    "(?<!which )is not (built in|available|supported)|does not support|invalid function name"
     "|(unknown|unexpected) argument"
 )
 
