@@ -487,8 +487,8 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn any_text_for_a_parameter_that_takes_text_arrives_byte_for_byte(text in r#"(?s)([a-z]{1,3}=|name=|[\[{'"0-9])?.*[\]}'"]?"#) {
-            proptest::prop_assume!(!text.starts_with("text="));
-            assert_eq!(call(&["test.fail", &text]).expect("arguments").arguments, [json!(text)]);
+            proptest::prop_assume!(!text.starts_with("path="));
+            assert_eq!(call(&["file.file_exists", &text]).expect("arguments").arguments, [json!(text)]);
         }
     }
 }

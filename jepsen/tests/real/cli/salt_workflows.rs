@@ -145,7 +145,7 @@ async fn commands_get_a_login_environment_through_salt_and_salt_call() -> anyhow
     Ok(())
 }
 
-/// Checks that the CLIs, the web UI and the HTTP API pass any argument to `test.fail` unchanged,
+/// Checks that the CLIs, the web UI and the HTTP API pass any argument to `file.join` unchanged,
 /// instead of parsing it as YAML or as an option. The cluster has one master and one minion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Result<()> {
@@ -189,25 +189,20 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     for (number, text) in
         tricky_texts.map(str::to_owned).into_iter().chain(random_texts).enumerate()
     {
-        // Such a text would be taken as the keyword argument of `test.fail`.
-        if text.starts_with("text=") {
-            continue;
-        }
-
         // Echo the text through the three command-line interfaces. Each case has a JSON pointer to
-        // the result in its output. `test.fail` returns its text, and the command exits with 1.
+        // the result in its output. `file.join` returns a single argument as it is.
         for (line, pointer) in [
             (
-                r#"saltern run -t 120 -o json minion-1 test.fail -- "$1""#,
+                r#"saltern run -t 120 -o json minion-1 file.join -- "$1""#,
                 "/returns/minion-1/return",
             ),
-            (r#"salt --out=json minion-1 test.fail -- "$1""#, "/minion-1"),
-            (r#"salt-call --out=json test.fail -- "$1""#, "/local"),
+            (r#"salt --out=json minion-1 file.join -- "$1""#, "/minion-1"),
+            (r#"salt-call --out=json file.join -- "$1""#, "/local"),
         ] {
             let document: Value = serde_json::from_str(&check_command_output(
                 line,
                 &shell.command(line).arg(&text).output()?,
-                1,
+                0,
                 &[],
             )?)?;
             assert_eq!(document.pointer(pointer), Some(&json!(text)), "{line}");
@@ -216,7 +211,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         // Echo it through the web UI's form and through the HTTP API.
         let fields = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
         let form =
-            format!("{fields}&target=minion-1&function=test.fail&split=none&request={number:032}");
+            format!("{fields}&target=minion-1&function=file.join&split=none&request={number:032}");
         let posted = raw_http_request(
             &test_cluster,
             &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"),
@@ -227,7 +222,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             &mut client,
             &SubmitJobRequest {
                 raw_arguments: vec![text.clone()],
-                ..jobs::for_all("test.fail", &[])
+                ..jobs::for_all("file.join", &[])
             },
         )
         .await?;
