@@ -66,7 +66,9 @@ pub(super) async fn run(context: WorkloadContext, number: u64) {
                 batched,
                 &minions,
             );
-            (job, format!("{token} {}", "x".repeat(output_bytes)))
+
+            // `cmd.run` strips the space after the token if no filler follows it.
+            (job, format!("{token} {}", "x".repeat(output_bytes)).trim_end().to_owned())
         };
 
         job.batch = batched.then_some(Batch {
