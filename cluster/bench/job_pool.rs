@@ -49,6 +49,7 @@ impl JobPool {
             batch: None,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         let request = RequestId::from_bytes(draw(&*self.entropy));

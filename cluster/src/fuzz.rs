@@ -412,6 +412,7 @@ fn the_sample_inputs_match_the_api_types() {
         batch: None,
         subset: None,
         raw_arguments: Vec::new(),
+        follow: false,
     };
     assert_eq!(submit::check(&submit, "root"), Ok(()));
 }

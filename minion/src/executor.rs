@@ -56,6 +56,9 @@ pub struct JobSpec {
     pub target: Target,
     /// The maximum number of bytes to retain from each output stream of a command.
     pub output_bytes_max: u64,
+    /// Whether the job's live output is recorded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
     /// The ID of the process that runs the job (its supervisor), or 0 if that process has not
     /// started yet.
     pub pid: u32,
@@ -83,6 +86,7 @@ impl JobSpec {
             user: job.user.clone(),
             target: job.target.clone(),
             output_bytes_max: output_bytes_max as u64,
+            follow: job.follow,
             pid: 0,
             host: None,
         }

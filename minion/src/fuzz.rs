@@ -146,6 +146,7 @@ fn fuzz_dir_files() {
         pillar_version: None,
         revisions: None,
         host: None,
+        follow: false,
     };
 
     let master_list = StoredMasterList {

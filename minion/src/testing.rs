@@ -176,6 +176,7 @@ pub(crate) fn job(number: u64, function: &str) -> Job {
         by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
+        follow: false,
     }
 }
 

@@ -131,6 +131,7 @@ impl SingleMaster {
             batched: false,
             pillar_version: None,
             trace: None,
+            follow: false,
         }
     }
 

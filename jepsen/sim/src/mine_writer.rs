@@ -144,6 +144,7 @@ impl Miner {
             batch: None,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         let request = self.request;

@@ -267,6 +267,7 @@ impl Operator {
             batch,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         let message = OperatorRequest::Submit {

@@ -165,6 +165,7 @@ impl ThiefState {
             by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
+            follow: false,
         };
 
         Signed::new(&job, &self.credentials.identity)

@@ -200,6 +200,7 @@ async fn a_job_whose_arguments_were_changed_does_not_verify_from_any_publisher()
         by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
+        follow: false,
     };
 
     // Sign the job, then tamper with its serialized form.

@@ -71,6 +71,9 @@ pub struct Job {
     /// confirmed its slot ([`crate::session::Call::ClaimSlot`]).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub batched: bool,
+    /// Whether minions record the job's live output ([`crate::live`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
     /// The W3C trace that the job belongs to, if the client supplied one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<TraceParent>,

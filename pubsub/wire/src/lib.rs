@@ -21,6 +21,7 @@
 //!   state_result        the result of one state, in Salt's format
 //!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
+//!   live                the output of a job while it runs
 //!   cast                saturating integer conversions
 //!   text                wording shared by the command line and the web UI
 //!   codec               the binary encoding: version, kind and body
@@ -71,6 +72,7 @@ pub mod io;
 pub mod job;
 pub mod key;
 pub mod limits;
+pub mod live;
 pub mod master;
 pub mod migration;
 pub mod mine;

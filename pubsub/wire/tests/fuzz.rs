@@ -61,6 +61,7 @@ fn job() -> Job {
         by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
+        follow: false,
     }
 }
 

@@ -240,6 +240,7 @@ pub fn job(opened: LogicalTime, slot: u64, ordinals: &[u32], ttl_ms: u64) -> Job
         by_admin: false,
         revisions: None,
         unmatched: Vec::new(),
+        follow: false,
     }
 }
 

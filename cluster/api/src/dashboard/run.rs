@@ -253,6 +253,7 @@ pub async fn submit(
         ttl_ms: None,
         batch: None,
         subset: None,
+        follow: false,
     };
 
     let answer = job::submit(state, operator, request, HeaderMap::new(), JsonBody(job)).await?;

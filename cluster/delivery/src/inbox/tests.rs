@@ -61,6 +61,7 @@ impl InboxFixture {
             by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
+            follow: false,
         };
 
         let command = Command::Job(JobCommand::Open { job: Signed::new(&job, &master_key(1)) });

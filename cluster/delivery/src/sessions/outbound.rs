@@ -125,6 +125,7 @@ mod tests {
             by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
+            follow: false,
         };
 
         let job = Signed::new(&job, &Identity::from_seed([1; 32]));

@@ -234,5 +234,6 @@ fn submission(caller: &Caller<'_>, startup: StartupStates) -> Result<SubmitJobRe
         ttl_ms: Some(STARTUP_TTL_MS),
         batch: None,
         subset: None,
+        follow: false,
     })
 }

@@ -51,6 +51,7 @@ impl Jobs {
             batch: None,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         let user = actor.name.clone();
@@ -103,6 +104,7 @@ mod tests {
             batch: None,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         let opened = jobs

@@ -341,6 +341,7 @@ impl Jobs {
             ttl_ms: if batch_policy.is_some() { BATCH_DURATION_MS_MAX } else { ttl_ms },
             batched: batch_policy.is_some(),
             trace,
+            follow: submit.follow,
         };
 
         // Sign and propose the job, and try a later jid if this one is taken.
@@ -651,6 +652,7 @@ mod tests {
             batch: None,
             subset: None,
             raw_arguments: Vec::new(),
+            follow: false,
         };
 
         for good in ["test.ping", "a.b.c", "_x.y_1"] {

@@ -178,6 +178,7 @@ mod tests {
                 batch: None,
                 subset: None,
                 raw_arguments: Vec::new(),
+                follow: false,
             };
             jobs.submit(submission, "root", RequestId::from_bytes([number; 16])).await
         };

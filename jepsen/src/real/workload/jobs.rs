@@ -75,6 +75,7 @@ pub(super) fn job_request(
         batch: None,
         subset: None,
         raw_arguments: Vec::new(),
+        follow: false,
     }
 }
 

@@ -277,6 +277,7 @@ impl FakeCluster {
             by_admin: false,
             revisions: None,
             unmatched: Vec::new(),
+            follow: false,
         };
 
         Job { nested: job.invocation().nested(), ..job }

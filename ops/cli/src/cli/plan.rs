@@ -188,6 +188,7 @@ fn job_request(target: Target, function: &str, raw_arguments: Vec<String>) -> Su
         ttl_ms: None,
         batch: None,
         subset: None,
+        follow: false,
     }
 }
 

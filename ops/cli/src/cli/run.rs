@@ -125,6 +125,7 @@ impl RunArguments {
                 minions_min: 0,
             }),
             subset: self.subset,
+            follow: false,
         })
     }
 }

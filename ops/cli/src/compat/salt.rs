@@ -201,6 +201,7 @@ impl Arguments {
                 minions_min: safe_limit.unwrap_or(0),
             }),
             subset: self.subset,
+            follow: false,
         })
     }
 

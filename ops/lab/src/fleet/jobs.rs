@@ -27,6 +27,7 @@ pub fn job(
         batch: None,
         subset: None,
         raw_arguments: Vec::new(),
+        follow: false,
     }
 }
 

@@ -189,6 +189,10 @@ pub struct SubmitJobRequest {
     /// minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subset: Option<u32>,
+    /// Whether the minions record the output of the job's commands while they run, so that `GET
+    /// /v1/jobs/{jid}/output` can stream it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
 }
 
 /// The response to a job submission.

@@ -292,6 +292,7 @@ pub(super) fn submission(target: &str, ttl_ms: Option<u64>) -> SubmitJobRequest 
         batch: None,
         subset: None,
         raw_arguments: Vec::new(),
+        follow: false,
     }
 }
 
