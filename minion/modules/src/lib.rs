@@ -64,6 +64,7 @@ mod sysctl;
 mod system;
 mod test;
 mod timezone;
+pub mod unknown_arguments;
 mod webutil;
 
 pub use module::module_run_calls;

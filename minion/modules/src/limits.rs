@@ -26,6 +26,7 @@ const LIMITS: &[&[Limit]] = &[
     crate::service::LIMITS,
     crate::slsutil::LIMITS,
     crate::status::LIMITS,
+    crate::unknown_arguments::LIMITS,
 ];
 
 /// Returns the features that a state with these `arguments` requests, and that `function` lacks.

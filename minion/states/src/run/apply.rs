@@ -331,7 +331,10 @@ impl Engine {
             None => Some(function.run(&self.host, &arguments, test)),
         };
         self.host.set_login(None, None);
-        report.ok_or_else(cannot_react)
+
+        let mut report = report.ok_or_else(cannot_react)?;
+        report.warnings.extend(saltern_modules::unknown_arguments::warnings(function, &arguments));
+        Ok(report)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests that a call which reaches a limit of a built-in function is refused before anything runs.
 
-use super::command::StateSandbox;
+use super::command::{StateSandbox, column};
+use serde_json::json;
 
 /// A state that leaves the file `ran` behind, to show whether a run has started.
 const FIRST_STATE: &str = "first: {file.managed: [{name: TMP/ran}, {contents: x}]}";
@@ -53,6 +54,12 @@ const STATES: &[(&str, &str, &str)] = &[
         "{file.serialize: [{dataset: 1}, {merge_if_exists: true}, {deserializer_opts: [{a: b}]}]}",
         "{}",
         "the option 'a' of the deserializer 'yaml' is not built in",
+    ),
+    ("{file.tidied: [{matchs: [a]}]}", "{}", "the unknown argument 'matchs' of file.tidied"),
+    (
+        "{file.directory: [{clean: true}, {exclude: a}]}",
+        "{}",
+        "correct its name or remove it, because this state deletes files",
     ),
     ("{file.managed: [{sig_backend: x509}]}", "{}", "the signature backend 'x509' is not built in"),
     (
@@ -108,6 +115,17 @@ fn a_state_that_reaches_a_limit_refuses_the_run_before_its_first_state() {
         let sandbox = sandbox(state, pillar);
         sandbox.assert_fails("state.apply a", 1, &["a.sls:2: ", refusal]);
         assert!(!sandbox.path("ran").exists(), "{state}");
+    }
+}
+
+#[test]
+fn a_state_warns_about_an_unknown_argument_whether_or_not_it_changes_anything() {
+    let sandbox = sandbox("{file.directory: [{dirmode: 700}]}", "{}");
+    let warning = "file.directory has no argument 'dirmode'. Correct its name or remove it";
+
+    for _ in 0..2 {
+        let run = sandbox.call("state.apply a");
+        assert_eq!(column(&run, "warnings"), json!([null, [warning]]));
     }
 }
 
