@@ -70,8 +70,11 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let changes = json!({"removed": paths});
     let predicted = StateResult::new(format!("{name} is set for tidy"), changes.clone());
     let outcome = CheckOutcome::needs_change(predicted, move |host| {
-        for entry in &unwanted {
-            host.remove_below(&entry.root, &entry.path)?;
+        for (count, entry) in unwanted.iter().enumerate() {
+            if let Err(failure) = host.remove_below(&entry.root, &entry.path) {
+                let changes = if count == 0 { json!({}) } else { json!({"removed": paths[..count]}) };
+                return Ok(StateResult::new(failure.to_string(), changes).failed());
+            }
         }
         let comment =
             format!("Removed {} files or directories from directory {name}", unwanted.len());
