@@ -38,6 +38,9 @@ pub(crate) const LIMITS: &[Limit] = &[
     Limit::arguments(&["beacon"])
         .of_states(&["file.directory", "file.managed"])
         .never_bridged("remove it, because this minion runs no beacons"),
+    Limit::check(empty_mode)
+        .of_states(&["file.directory", "file.managed", "file.recurse", "file.serialize"])
+        .never_bridged("Salt reads it as 0000, so give that or another mode, or remove it"),
     Limit::check(other_serializer).of_states(&["file.serialize"]),
 ];
 
@@ -60,6 +63,14 @@ fn path_in_object_store(query: &Query<'_>) -> Option<String> {
     let url = query.text("path").or_else(|| query.text("name"))?;
     let scheme = ["s3://", "swift://"].into_iter().find(|scheme| url.starts_with(scheme))?;
     Some(format!("a source in {scheme}"))
+}
+
+/// Returns the first argument for a mode that is an empty string.
+fn empty_mode(query: &Query<'_>) -> Option<String> {
+    let is_empty = |name: &&str| query.args.get(name).is_some_and(|mode| mode == "");
+    let is_declared = |name: &&str| query.parameters.iter().any(|known| known.name == *name);
+    let name = ["mode", "dir_mode", "file_mode"].into_iter().filter(is_declared).find(is_empty)?;
+    Some(format!("an empty string as '{name}'"))
 }
 
 /// Returns the argument `strptime_format` if it has a directive that is not built in.

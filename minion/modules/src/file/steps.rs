@@ -173,6 +173,11 @@ fn compare(host: &Host, args: &Args, origin: Option<&ContentSource>) -> CheckRes
     let mut args =
         args.clone().with("selinux", label).with("attrs", json!(args.non_empty("attrs")));
 
+    // Salt pads the mode with zeros, so an empty one is 0000.
+    if args.get("mode").is_some_and(|mode| mode == "") {
+        args = args.with("mode", "0000");
+    }
+
     // The mode is that of the original source, also if `sfn` names a rendered copy.
     if args.flag("keep_mode", false)? && args.non_empty("source").is_some() {
         let original = ContentSource::choose(host, &args.clone().with("skip_verify", true))?;

@@ -61,6 +61,11 @@ const STATES: &[(&str, &str, &str)] = &[
         "{}",
         "correct its name or remove it, because this state deletes files",
     ),
+    (
+        "{file.managed: [{mode: ''}]}",
+        "{}",
+        "an empty string as 'mode' is not supported; Salt reads it as 0000, so give that or",
+    ),
     ("{file.managed: [{sig_backend: x509}]}", "{}", "the signature backend 'x509' is not built in"),
     (
         "{file.retention_schedule: [{retain: {most_recent: 1}}, {strptime_format: '%j'}]}",
