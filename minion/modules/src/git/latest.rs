@@ -475,6 +475,21 @@ impl DeclaredRepository {
         self.remote_commit().map(drop)
     }
 
+    /// Fails if a new clone would be on no branch, because the remote's `HEAD` names a branch that
+    /// does not exist. Salt fails in this case too.
+    fn require_branch_to_check_out(&self) -> Result<(), FunctionError> {
+        let is_dangling = !self.remote_refs.is_empty() && !self.remote_refs.contains_key("HEAD");
+        let names_branch = self.branch.is_some() || self.args.get("depth").is_some();
+        if is_dangling && !names_branch && !self.is_bare {
+            return Err(FunctionError::Failed(
+                "The remote's HEAD names a branch that does not exist; correct the remote's \
+                 default branch, or set the argument 'branch'"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the full name of the remote ref that `rev` refers to. A branch takes precedence over
     /// a tag.
     fn named_ref(&self) -> Option<String> {
@@ -693,6 +708,9 @@ impl DeclaredRepository {
             move |host| {
                 // Verify the remote and `rev` before deleting anything in the target.
                 self.load_remote_refs(host)?;
+                if state == CloningState::Latest {
+                    self.require_branch_to_check_out()?;
+                }
                 contents.iter().try_for_each(|path| host.remove(path))?;
                 host.run(&clone.args([&self.url, &self.git.dir]))?.checked()?;
 

@@ -207,6 +207,19 @@ fn an_argument_that_salt_has_dropped_fails_its_state_and_not_the_run() {
 }
 
 #[test]
+fn a_remote_without_its_default_branch_is_cloned_only_to_a_named_branch() {
+    let (host, clone) = upstream();
+    host.sh("git -C up symbolic-ref HEAD refs/heads/gone");
+
+    host.assert_fails_unchanged(
+        LATEST,
+        with(&clone, json!({"rev": "old"})),
+        "The remote's HEAD names a branch that does not exist; correct the remote's default branch",
+    );
+    host.assert_converges(LATEST, with(&clone, json!({"rev": "old", "branch": "old"})));
+}
+
+#[test]
 fn a_checkout_needs_a_revision_or_a_new_branch() {
     let (host, _) = upstream();
     host.assert_call_fails("git.checkout /up", "is required unless -b or -B in opts");
