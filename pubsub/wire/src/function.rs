@@ -152,6 +152,7 @@ impl Invocation {
         catalog::has(&self.function, Flag::RunsCode)
             || catalog::has(&self.function, Flag::RevealsSecrets)
             || self.passes_code_argument()
+            || self.passes_undeclared_keyword()
             || (catalog::is_in_sensitive_module(&self.function)
                 && catalog::find(&self.function).is_none())
             || self.sets_grain_with_syntax()
@@ -168,6 +169,22 @@ impl Invocation {
         let by_name = names.filter_map(|name| catalog::by_name(entry.parameters, name));
 
         by_position.chain(by_name).any(|parameter| entry.has(Flag::RunsCodeIn(parameter.name)))
+    }
+
+    /// Returns whether this call passes a keyword that its module function does not declare.
+    ///
+    /// The bridge may give such a call to stock Salt, whose functions often pass their `**kwargs`
+    /// on to a program. A keyword such as `prepend_path` then chooses which program runs.
+    fn passes_undeclared_keyword(&self) -> bool {
+        let Some(entry) = catalog::find(&self.function) else { return false };
+        let is_undeclared = |name: &String| {
+            !name.starts_with("__") && catalog::by_name(entry.parameters, name).is_none()
+        };
+
+        // Only a function with a limit goes to Salt, and a pure one has no limits.
+        entry.runner == catalog::Runner::Module
+            && !entry.has(Flag::Pure)
+            && self.keywords.keys().any(is_undeclared)
     }
 
     /// Returns whether this call sets a grain to a value that could inject syntax.

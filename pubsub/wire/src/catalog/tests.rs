@@ -177,7 +177,7 @@ fn the_options_of_a_minion_need_the_grant_for_any_command() {
 fn these_functions_reveal_secrets() {
     let expected = "
         http.query match.compound match.filter_by match.ifelse match.pillar match.pillar_pcre
-        match.search_by pillar.filter_by test.get_opts
+        match.search_by pillar.filter_by ssh.host_keys test.get_opts
     ";
     assert_eq!(with_flag(Flag::RevealsSecrets), names(expected));
 }
@@ -191,6 +191,20 @@ fn salts_further_functions_of_sensitive_modules_need_the_grant_for_any_command()
         names("config.custom cp.custom pillar.custom test.custom").into_iter().all(needs_grant)
     );
     assert!(!names("test.ping pillar.ls lvm.version").into_iter().any(needs_grant));
+}
+
+#[test]
+fn an_argument_that_only_salt_could_take_needs_the_grant_for_any_command() {
+    let needs_grant = |function: &str, keyword: &str| {
+        let keywords = crate::Map::from_iter([(keyword.into(), "/tmp".into())]);
+        let call =
+            crate::function::Invocation { function: function.into(), keywords, arguments: vec![] };
+        !call.nested().is_empty()
+    };
+
+    assert!(needs_grant("pkg.install", "prepend_path"));
+    assert!(!needs_grant("pkg.install", "fromrepo"));
+    assert!(!needs_grant("state.apply", "Test"));
 }
 
 #[test]

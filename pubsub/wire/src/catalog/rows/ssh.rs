@@ -51,7 +51,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "ssh.host_keys",
         parameters: parameters!("keydir=None, private=True, certs=True"),
         runner: Runner::Module,
-        flags: &[Flag::StrictlyReadOnly],
+        flags: &[Flag::StrictlyReadOnly, Flag::RevealsSecrets],
     },
     Entry {
         name: "ssh.recv_known_host_entries",
