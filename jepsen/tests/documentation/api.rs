@@ -172,7 +172,8 @@ fn required_role(route: &Route<'_>) -> String {
     route.operation["x-saltern-role"].as_str().unwrap_or("none").to_owned()
 }
 
-/// Returns the section for one route. Its parameters among `common` are only named.
+/// Returns the section for one route. `common` lists the parameters that many routes share. The
+/// page describes those once, so this section gives only their names.
 fn render_route(route: &Route<'_>, common: &[&Value], schemas: &Value) -> String {
     let operation = route.operation;
     let (shared, own): (Vec<&Value>, Vec<&Value>) =

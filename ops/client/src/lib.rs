@@ -446,7 +446,8 @@ impl Client {
 
     /// Calls `attempt` on the servers until one succeeds, beginning with the server that responded
     /// last. After transient errors, it tries all servers again, for up to `ROUNDS_MAX` rounds.
-    /// A write that may have taken effect is repeated for long enough to outlast an election.
+    /// If a write may have taken effect, it is then repeated with the same request id for up to
+    /// `UNKNOWN_OUTCOME_TIMEOUT`, so that the next leader can report its outcome.
     ///
     /// Fails at once on an error that every master would return, and otherwise with a summary of
     /// the servers' errors.

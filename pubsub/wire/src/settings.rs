@@ -342,8 +342,10 @@ impl Settings {
     /// Checks a value that an operator has chosen, before it is proposed to the cluster.
     ///
     /// Fails with `Value` if `name` is a numeric setting and `value` is not an integer in its
-    /// range, or if a node group is invalid. [`Self::with`] does not check this, because the state machine calls it, and must
-    /// apply an existing log entry in the same way even if a later version changes a range.
+    /// range, or if a node group is invalid.
+    ///
+    /// [`Self::with`] does not check this, because the state machine calls it, and must apply an
+    /// existing log entry in the same way even if a later version changes a range.
     pub fn check_range(name: &str, value: &crate::Value) -> Result<(), SettingError> {
         if let ("nodegroups", Some(groups)) = (name, value.as_object()) {
             return NodeGroups::from(groups.clone()).check().map_err(|error| SettingError::Value {

@@ -72,7 +72,8 @@ pub(super) fn check(host: &Host, args: &Args) -> CheckResult {
     let outcome = CheckOutcome::needs_change(predicted, move |host| {
         for (count, entry) in unwanted.iter().enumerate() {
             if let Err(failure) = host.remove_below(&entry.root, &entry.path) {
-                let changes = if count == 0 { json!({}) } else { json!({"removed": paths[..count]}) };
+                let removed = &paths[..count];
+                let changes = if count == 0 { json!({}) } else { json!({"removed": removed}) };
                 return Ok(StateResult::new(failure.to_string(), changes).failed());
             }
         }

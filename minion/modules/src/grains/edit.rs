@@ -135,7 +135,9 @@ fn set(grains: &Map, args: &Args, value: Value, destructive: bool) -> Result<Edi
     let delimiter = delimiter(args)?;
     let force = args.flag("force", false)?;
     let deletes = destructive && value.is_null();
-    let report = |comment: &str, changes: &Map, result: bool| json!({"comment": comment, "changes": changes, "result": result});
+    let report = |comment: &str, changes: &Map, result: bool| -> Value {
+        json!({"comment": comment, "changes": changes, "result": result})
+    };
     let refuse = |comment: String| {
         let comment = format!("{comment}. Use 'force=True' to overwrite.");
         Ok(Edit::unchanged(report(&comment, &Map::new(), false)))

@@ -145,7 +145,9 @@ fn list_fstab(host: &Host, args: &Args) -> FunctionResult {
         }
 
         let options: Vec<&str> = options.split(',').collect();
-        let entry = json!({"device": device, "fstype": fstype, "opts": options, "dump": dump, "pass": pass});
+        let entry = json!({
+            "device": device, "fstype": fstype, "opts": options, "dump": dump, "pass": pass,
+        });
         entries.insert(name, entry);
     }
     Ok(Value::Object(entries).into())

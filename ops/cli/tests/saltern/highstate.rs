@@ -66,7 +66,9 @@ fn state_runs_are_printed_exactly_as_by_salt() {
 
 #[test]
 fn the_states_of_one_id_are_merged_but_counted_separately() {
-    let state = |changes: Value| json!({"result": true, "changes": changes, "duration": 1.5, "__sls__": "web"});
+    let state = |changes: Value| -> Value {
+        json!({"result": true, "changes": changes, "duration": 1.5, "__sls__": "web"})
+    };
     let run = json!({
         "file_|-old_|-/a_|-absent": state(json!({})),
         "file_|-old_|-/b_|-absent": state(json!({"removed": "/b"})),

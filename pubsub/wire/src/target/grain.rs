@@ -70,7 +70,8 @@ enum Pattern {
 }
 
 impl GrainPattern {
-    /// Compiles `text`, which begins at `position` in its target.
+    /// Compiles the pattern `text`. `position` is the number of its first character in the whole
+    /// target, counted from 1, and is used only in errors.
     ///
     /// Fails if it has too many delimiters, if it exceeds `budget`, or if its regular expression is
     /// invalid.

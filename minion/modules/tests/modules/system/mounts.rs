@@ -14,7 +14,9 @@ fn the_kernels_tables_are_reported_in_salts_form() {
         echo "echo '/dev/loop0: LABEL=\"b c\" UUID=\"AB\"'" > usr/bin/blkid; chmod +x usr/bin/*
         printf '# own\na none swap sw\nb none swap sw,pri=1 0 0\n' > etc/fstab"#,
     );
-    let swap = |device, options| json!({"device": device, "fstype": "swap", "opts": options, "dump": "0", "pass": "0"});
+    let swap = |device, options| -> serde_json::Value {
+        json!({"device": device, "fstype": "swap", "opts": options, "dump": "0", "pass": "0"})
+    };
     assert_calls_return(
         &host,
         json!({
