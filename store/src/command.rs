@@ -14,6 +14,7 @@ use saltern_wire::crypto::threshold::{Accusation, DealerCommitment, Holders};
 use saltern_wire::crypto::{Fingerprint, PublicKey, Signed};
 pub use saltern_wire::environment::FilesCommand;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::freeze::{Freeze, FreezeChange};
 use saltern_wire::job::{Job, ReturnPart};
 use saltern_wire::master::MasterList;
 use saltern_wire::mine::{MineReport, MineStamp};
@@ -85,6 +86,8 @@ pub enum Command {
     Files(FilesCommand),
     /// A change to minion labels or pillar secrets.
     Pillar(crate::pillar::PillarCommand),
+    /// A change to the freezes, which stop state runs on minions.
+    Freeze(FreezeCommand),
 }
 
 /// A command that changes minion keys.
@@ -361,6 +364,35 @@ pub enum MasterCommand {
         /// also names the clusters that this one succeeds.
         #[serde(rename = "directory")]
         master_list: Signed<MasterList>,
+    },
+}
+
+/// A command that freezes or unfreezes minions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct FreezeCommand {
+    /// The ordinals (dense numbers) of the minions.
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub minions: RoaringBitmap,
+    /// The target expression that selected the minions, for the audit log.
+    pub target: String,
+    /// The change to make.
+    pub action: FreezeAction,
+}
+
+/// The change that a [`FreezeCommand`] makes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FreezeAction {
+    /// Freezes the minions. This replaces the same operator's earlier freezes of these minions.
+    Freeze {
+        /// The reason, as one line.
+        reason: String,
+        /// The duration in milliseconds, or `None` for a freeze that lasts until it is lifted.
+        duration_ms: Option<u64>,
+    },
+    /// Lifts the operator's own freezes from the minions. Refused if that would change nothing.
+    Unfreeze {
+        /// Whether to lift other operators' freezes, too.
+        force: bool,
     },
 }
 
@@ -650,6 +682,17 @@ pub enum Effect {
         environment: Environment,
         /// The environment's new git commit, or `None` if the environment was removed.
         commit: Option<ObjectId>,
+    },
+    /// A freeze began, was lifted from minions, or expired.
+    Freeze {
+        /// The kind of change.
+        change: FreezeChange,
+        /// The freeze that changed.
+        freeze: Box<Freeze>,
+        /// The ordinals (dense numbers) of the minions that the change affects.
+        minions: RoaringBitmap,
+        /// The name of the operator, or `None` if the freeze expired.
+        by: Option<String>,
     },
     /// A snapshot replaced all tables. Anything may have changed, and no other effects report the
     /// details, so subscribers must read the tables again.

@@ -11,6 +11,7 @@ use crate::kv::Kv;
 use crate::table::access::{self, ApiTokenRow};
 use crate::table::chain::Chain;
 use crate::table::environment::{self, Environments};
+use crate::table::freeze::{self, Freezes};
 use crate::table::meta::{self, CaRow};
 use crate::table::timeline::{self, Horizons, TimerKind};
 use crate::table::{audit, job, key, minion, returns};
@@ -188,6 +189,8 @@ pub(crate) struct Index {
     pub(crate) audit: AuditHead,
     /// The environments of files and pillar.
     pub(crate) environments: Environments,
+    /// The freezes of minions.
+    pub(crate) freezes: Freezes,
 }
 
 impl Index {
@@ -231,6 +234,7 @@ impl Index {
             horizons: Horizons::default(),
             audit: audit::head(kv)?,
             environments: environment::all(kv)?,
+            freezes: freeze::all(kv)?,
         };
 
         // Add keys and open jobs one by one, which also rebuilds the counts derived from them.

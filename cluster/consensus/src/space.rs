@@ -121,6 +121,10 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             | MasterCommand::Token { .. }
             | MasterCommand::Join { .. },
         ) => SpaceLevel::Critical,
+        // A rollback stores no new files, and may be urgent.
+        Command::Files(FilesCommand::Advance { advance, .. }) if advance.restores.is_some() => {
+            SpaceLevel::Full
+        }
         Command::Files(FilesCommand::Advance { .. }) => SpaceLevel::Low,
         Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => {
             SpaceLevel::Full
@@ -138,6 +142,8 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
         )
         | Command::Access(AccessCommand::Revoke { .. } | AccessCommand::SignOut { .. })
         | Command::Pillar(_)
+        | Command::Freeze(_)
+        | Command::Files(FilesCommand::Resume { .. })
         | Command::Audit(_)
         | Command::Secret(_) => SpaceLevel::Full,
     }

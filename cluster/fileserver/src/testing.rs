@@ -80,6 +80,7 @@ impl TestCluster {
             sources: vec![source],
             subject: "test".into(),
             forced: false,
+            restores: None,
         }
     }
 

@@ -263,7 +263,16 @@ impl Sources {
         self.files
             .advance(
                 actor,
-                Advance { tree, environment, previous, commit, sources, subject, forced },
+                Advance {
+                    tree,
+                    environment,
+                    previous,
+                    commit,
+                    sources,
+                    subject,
+                    forced,
+                    restores: None,
+                },
                 None,
             )
             .await?;

@@ -101,6 +101,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         sources,
         subject: number.to_string(),
         forced: false,
+        restores: None,
     };
 
     files.advance(None, advance, None).await

@@ -102,6 +102,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         sources,
         subject: number.to_string(),
         forced: false,
+        restores: None,
     };
 
     files.advance(None, advance, None).await

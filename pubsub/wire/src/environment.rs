@@ -35,6 +35,9 @@ pub struct EnvironmentRecord {
     pub current: FileRevision,
     /// The earlier revisions that are still usable, newest first.
     pub earlier: Vec<FileRevision>,
+    /// Whether the environment was rolled back, and ignores its sources until it is resumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
 }
 
 impl EnvironmentRecord {
@@ -59,6 +62,9 @@ pub struct FileRevision {
     pub subject: String,
     /// Whether the change rewrote the history of a source, as a force push does.
     pub forced: bool,
+    /// The `version` of the earlier revision that this one restores, if it is a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
     /// The sources that were merged into this revision. If several contain the same file, the first
     /// source wins.
     pub sources: Vec<Source>,
@@ -135,6 +141,9 @@ pub struct Advance {
     pub subject: String,
     /// Whether the change rewrites the history of a source, as a force push does.
     pub forced: bool,
+    /// The `version` of the earlier revision that this one restores, if it is a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
 }
 
 /// A Raft command that changes the environments of the state tree or the pillar tree.
@@ -166,6 +175,14 @@ pub enum FilesCommand {
     Forget {
         /// The tree and commit id of each revision to drop.
         lost: Vec<(TreeKind, ObjectId)>,
+    },
+    /// Ends the hold that a rollback has put on an environment. Its files stay as they are until a
+    /// source next changes them.
+    Resume {
+        /// The tree that the environment belongs to: files or pillar.
+        tree: TreeKind,
+        /// The environment to resume.
+        environment: Environment,
     },
 }
 

@@ -45,6 +45,15 @@ const THIS_MASTER: Field = ("who", "The word `master` and the numeric id of the 
 const SUPPRESSED: Field =
     ("suppressed", "The number of similar events that were left out since the last one, if any.");
 
+/// The fields of the events about a freeze.
+const FREEZE_FIELDS: &[(&str, &str)] = &[
+    ("minions", "The ids of the minions that the change affects."),
+    ("user", "The operator who made the change, or null if the freeze expired."),
+    ("frozen_by", "The operator who created the freeze."),
+    ("reason", "The reason for the freeze."),
+    ("until", "The cluster time at which the freeze expires, or null."),
+];
+
 /// Every type of event that a master sends.
 pub const EVENT_TYPES: &[EventType] = &[
     EventType {
@@ -235,6 +244,28 @@ pub const EVENT_TYPES: &[EventType] = &[
                 "The git commit of the current revision, or null if the environment was removed.",
             ),
         ],
+    },
+    EventType {
+        tag: "salt/freeze/started",
+        salt_tag: None,
+        source: Source::Log,
+        description: "An operator froze minions.",
+        fields: FREEZE_FIELDS,
+    },
+    EventType {
+        tag: "salt/freeze/lifted",
+        salt_tag: None,
+        source: Source::Log,
+        description: "An operator lifted a freeze from minions. Another freeze may still cover \
+                      them.",
+        fields: FREEZE_FIELDS,
+    },
+    EventType {
+        tag: "salt/freeze/expired",
+        salt_tag: None,
+        source: Source::Log,
+        description: "A freeze reached the end of its duration.",
+        fields: FREEZE_FIELDS,
     },
     EventType {
         tag: "salt/master/<name>",

@@ -18,6 +18,8 @@
 //!   api                 requests and responses between an operator and a master
 //!   pillar              data that is private to one minion: pillar, labels and secrets
 //!   fetch               the revisions of a job, and requests for their files
+//!   freeze              bans on state runs, for maintenance
+//!   rollback            the selection of earlier revisions, and the hold after a rollback
 //!   state_result        the result of one state, in Salt's format
 //!   profile             timing profiles for the latency between masters
 //!   batch               jobs that run on a limited number of minions at a time
@@ -64,6 +66,7 @@ pub mod fanout;
 pub mod feature_level;
 pub mod fetch;
 pub mod files;
+pub mod freeze;
 pub mod freshness;
 pub mod function;
 pub mod handshake;
@@ -80,6 +83,7 @@ pub mod network;
 pub mod pillar;
 pub mod plan;
 pub mod profile;
+pub mod rollback;
 pub mod sanitize;
 pub mod session;
 pub mod settings;

@@ -221,6 +221,12 @@ pub enum Call {
     /// number of the minion process, and only one job is opened per number. The response is
     /// [`CallResponse::Done`].
     Startup(u64, crate::plan::StartupStates),
+    /// Asks whether the minion is frozen. The response is [`CallResponse::Freezes`].
+    Freeze {
+        /// Whether a majority must confirm that the response is current. Without that, the call is
+        /// answered at once, and the minion waits only briefly for a master.
+        confirmed: bool,
+    },
 }
 
 /// A master's successful response to a minion's [`Call`].
@@ -238,6 +244,8 @@ pub enum CallResponse {
     Pillar(crate::pillar::PillarPart),
     /// The hash of each state in the minion's return for the plan.
     Plan(Vec<String>),
+    /// The oldest few freezes that cover the minion. The list is empty if it is not frozen.
+    Freezes(Vec<crate::freeze::Freeze>),
     /// Whether the minion may start a batched job.
     Slot(crate::batch::SlotVerdict),
 }

@@ -89,7 +89,8 @@ pub enum Table {
     /// Tree (files or pillar), environment name → the environment and the git commits of it that
     /// jobs may use.
     Environments,
-    /// Minion ordinal (its number) → the minion's labels, and secret name → the encrypted secret.
+    /// Minion ordinal (its number) → the minion's labels, secret name → the encrypted secret, and
+    /// freeze id → the freeze and its minions.
     Pillar,
 }
 

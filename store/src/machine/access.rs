@@ -3,8 +3,8 @@
 //! The state machine checks each command's permission again, against the grant that the token has
 //! at the command's position in the log. A token that an earlier entry revoked is therefore
 //! useless, even if the master that received the command allowed it. Every replica rejects the same
-//! commands. Nothing is allowed without a grant, and apart from jobs and pushed files, only admins
-//! may change anything.
+//! commands. Nothing is allowed without a grant, and apart from jobs, freezes and pushed files, only
+//! admins may change anything.
 //!
 //! Only the proposal's actor counts. A sender named inside a command, such as a job's user, is not
 //! trusted.
@@ -247,6 +247,7 @@ pub(crate) fn authorize(
         | Command::Secret(_)
         | Command::Pillar(_)
         | Command::Access(_) => require_admin(),
+        Command::Freeze(command) => super::freeze::authorize(index, &granted, &actor.name, command),
         Command::Files(command) => super::files::authorize(&granted, &actor.name, command),
         // A master uses this command to report what an actor did or attempted. That is recorded
         // regardless of the actor's role.

@@ -82,7 +82,7 @@ fn is_routine(command: &Command) -> bool {
         | Command::Secret(SecretCommand::Shared { .. }) => true,
         Command::Settings(SettingsCommand::Set { name, .. }) => name == "drill_canary",
         Command::Files(_) => false,
-        Command::Pillar(_) => false,
+        Command::Pillar(_) | Command::Freeze(_) => false,
         Command::Key(_)
         | Command::Job(_)
         | Command::Master(_)
@@ -194,6 +194,7 @@ pub(crate) fn describe(index: &Index, command: &Command) -> (String, String) {
         Command::Job(
             JobCommand::Accept { .. } | JobCommand::Record { .. } | JobCommand::Deliver { .. },
         ) => ("job.record", String::new()),
+        Command::Freeze(command) => super::freeze::describe(command),
         Command::Pillar(command) => super::pillar::describe(command),
         Command::Mine(_) => ("mine.report", String::new()),
         Command::Master(MasterCommand::Bootstrap { cluster, .. }) => {

@@ -7,6 +7,8 @@
 //!   rejected.
 //! - The newest [`REVISIONS_KEPT`] revisions of each environment stay usable, and so do the
 //!   revisions that open jobs refer to.
+//! - A rollback holds its environment. Until it is resumed, only another rollback changes it, so no
+//!   source can undo the rollback (ADR 71).
 //! - A token may add an environment only while it has added fewer than are still free. The last
 //!   environments are reserved for admins (ADR 50).
 
@@ -24,6 +26,7 @@ use saltern_wire::environment::{
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::rollback::{files_command, hold_notice};
 use saltern_wire::{LogicalTime, MasterId};
 use std::collections::BTreeSet;
 
@@ -45,6 +48,11 @@ pub(super) fn apply(
             let mut row =
                 require_unchanged(tx.index, advance.tree, &advance.environment, advance.previous)?;
             check_limits(tx.index, advance)?;
+            match advance.restores {
+                Some(version) => require_restorable(&row, version, advance)?,
+                None => require_not_held(&row)?,
+            }
+            row.held = advance.restores.is_some();
 
             // A new environment counts against its creator's share, unless the creator is an admin.
             if advance.previous.is_none() {
@@ -66,6 +74,7 @@ pub(super) fn apply(
                 ),
                 subject: truncate_audit_text(&advance.subject),
                 forced: advance.forced,
+                restores: advance.restores,
                 sources: advance.sources.clone(),
             };
 
@@ -74,9 +83,20 @@ pub(super) fn apply(
         }
         FilesCommand::Remove { tree, environment, previous } => {
             let row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
+            require_not_held(&row)?;
             store_and_announce(tx, EnvironmentRow { removed: true, ..row });
         }
         FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
+        FilesCommand::Resume { tree, environment } => {
+            let row = tx.index.environments.get(&(*tree, environment.clone()));
+            let row = row.filter(|row| row.held).cloned().ok_or_else(|| {
+                CommandError::NotFound(format!(
+                    "{tree}/{environment} is not held by a rollback, so there is nothing to \
+                     resume; see `saltern files environments`"
+                ))
+            })?;
+            store_and_announce(tx, EnvironmentRow { held: false, ..row });
+        }
     }
 
     // Drop the old revisions that are no longer needed.
@@ -164,6 +184,12 @@ pub(super) fn authorize(
     command: &FilesCommand,
 ) -> Result<(), Denied> {
     match command {
+        FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
+            granted.may_roll_back(actor_name, advance.tree, &advance.environment)
+        }
+        FilesCommand::Resume { tree, environment } => {
+            granted.may_roll_back(actor_name, *tree, environment)
+        }
         FilesCommand::Advance { advance, .. } => {
             granted.may_push(actor_name, advance.tree, &advance.environment, advance.forced)
         }
@@ -178,6 +204,12 @@ pub(super) fn authorize(
 /// Returns the action and the target of `command` for the audit log.
 pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, String) {
     match command {
+        FilesCommand::Advance { advance, .. } if advance.restores.is_some() => {
+            ("files.rollback", describe_advance(index, advance))
+        }
+        FilesCommand::Resume { tree, environment } => {
+            ("files.resume", format!("{tree}/{environment}"))
+        }
         FilesCommand::Advance { advance, .. } => (
             if advance.forced { "files.force-push" } else { "files.push" },
             describe_advance(index, advance),
@@ -237,6 +269,7 @@ fn require_unchanged(
         name: name.clone(),
         removed: true,
         creator: None,
+        held: false,
         revisions: Vec::new(),
     });
 
@@ -253,6 +286,36 @@ fn require_unchanged(
     Err(CommandError::Conflict(format!(
         "environment {tree}/{name} was changed at the same time ({happened}), so your change was \
          not made; review `saltern files log`, then push again"
+    )))
+}
+
+/// Fails with `Invalid` if a rollback holds the environment.
+fn require_not_held(row: &EnvironmentRow) -> Result<(), CommandError> {
+    match row.current().filter(|_| row.held) {
+        Some(current) => Err(CommandError::Invalid(hold_notice(row.tree, &row.name, current))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that `advance` restores exactly the usable revision `version` of the environment.
+fn require_restorable(
+    row: &EnvironmentRow,
+    version: u64,
+    advance: &Advance,
+) -> Result<(), CommandError> {
+    let is_usable = row.revisions.iter().any(|old| {
+        old.version == version && old.commit == advance.commit && old.sources == advance.sources
+    });
+    if is_usable && !row.removed {
+        return Ok(());
+    }
+
+    Err(CommandError::NotFound(format!(
+        "revision {} of {}/{} can no longer be restored; choose another from `{}`",
+        advance.commit.short(),
+        row.tree,
+        row.name,
+        files_command("log", row.tree, &row.name)
     )))
 }
 

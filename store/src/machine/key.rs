@@ -428,8 +428,8 @@ fn take_denied(
     Ok(Some(record))
 }
 
-/// Deletes the grains, labels and mine data of a minion whose key was deleted or replaced. Open
-/// jobs stop waiting for the minion.
+/// Deletes the grains, labels, freezes and mine data of a minion whose key was deleted or replaced.
+/// Open jobs stop waiting for the minion.
 ///
 /// `ordinal` is the minion's number. Does nothing if it is `None`, which means that the key was
 /// never accepted.
@@ -440,6 +440,7 @@ fn delete_minion_data(
     let Some(ordinal) = ordinal else { return Ok(()) };
     facts::delete(&mut tx.overlay, ordinal);
     crate::table::pillar::delete_labels(&mut tx.overlay, ordinal);
+    super::freeze::forget_minion(tx, ordinal);
     mine::delete(&mut tx.overlay, ordinal);
     job::mark_unreachable(tx, ordinal)
 }

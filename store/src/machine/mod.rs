@@ -30,6 +30,7 @@ mod deployment;
 mod enrolment;
 mod files;
 mod force_new_cluster;
+mod freeze;
 mod job;
 pub(crate) mod key;
 mod level;
@@ -229,6 +230,7 @@ fn execute_command(tx: &mut Transaction<'_>, proposal: &Proposal) -> Result<Repl
         Command::Access(command) => access::apply(tx, command, proposal.actor.as_ref()),
         Command::Audit(command) => audit::apply(command),
         Command::Files(command) => files::apply(tx, command, proposal.actor.as_ref()),
+        Command::Freeze(command) => freeze::apply(tx, command, proposal.actor.as_ref()),
         Command::Pillar(command) => pillar::apply(tx, command, proposal.actor.as_ref()),
     }
 }

@@ -118,6 +118,7 @@ fn due_max(kind: TimerKind) -> usize {
         | TimerKind::DeferredStep
         | TimerKind::ApiToken
         | TimerKind::Enrolment
+        | TimerKind::Freeze
         | TimerKind::Session => DUE_PER_TICK_MAX,
     }
 }
@@ -138,7 +139,7 @@ fn expiry_delay(index: &Index, kind: TimerKind) -> Duration {
         | TimerKind::SlotCooldown
         | TimerKind::DeferredStep => Duration::ZERO,
         TimerKind::Retention | TimerKind::Orphan => seconds(index.settings.keep_jobs_seconds),
-        TimerKind::Enrolment => Duration::ZERO,
+        TimerKind::Enrolment | TimerKind::Freeze => Duration::ZERO,
         TimerKind::Request => REQUEST_RETENTION,
     }
 }
@@ -173,6 +174,7 @@ fn fire_timer(
         TimerKind::Enrolment => {
             drop(enrolment::delete_enrolment(tx, table::access::parse_id(subject)?)?)
         }
+        TimerKind::Freeze => super::freeze::expire(tx, subject)?,
         TimerKind::SlotTimeout => batch::expire_slot(tx, time, subject)?,
         TimerKind::SlotCooldown => batch::end_cooldown(tx, time, subject)?,
         TimerKind::DeferredStep => batch::run_deferred_step(tx, subject)?,

@@ -25,6 +25,9 @@ pub(crate) struct EnvironmentRow {
     /// added it. Each token may add only a limited number of environments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creator: Option<String>,
+    /// Whether the environment was rolled back. Only another rollback may then change it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) held: bool,
     /// The usable revisions, newest first. A stored row always has at least one.
     pub(crate) revisions: Vec<FileRevision>,
 }

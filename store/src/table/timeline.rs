@@ -54,11 +54,13 @@ pub(crate) enum TimerKind {
     Session,
     /// The expiry of a token for enrolling minions. The timer is identified by the token's id.
     Enrolment,
+    /// The expiry of a freeze. The timer is identified by the freeze's id.
+    Freeze,
 }
 
 impl TimerKind {
     /// All kinds of timers, in the order in which the periodic `Tick` command handles them.
-    pub(crate) const ALL: [Self; 13] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::PendingKey,
         Self::DeniedKey,
         Self::AcceptDeadline,
@@ -72,6 +74,7 @@ impl TimerKind {
         Self::ApiToken,
         Self::Session,
         Self::Enrolment,
+        Self::Freeze,
     ];
 
     /// Returns the code that represents this kind of timer in row keys.
@@ -90,6 +93,7 @@ impl TimerKind {
             Self::ApiToken => 11,
             Self::Session => 12,
             Self::Enrolment => 13,
+            Self::Freeze => 14,
         }
     }
 }

@@ -54,5 +54,11 @@ impl Tables {
 fn environment_record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
     let current = row.current()?.clone();
     let earlier = row.revisions.iter().skip(1).cloned().collect();
-    Some(EnvironmentRecord { tree: row.tree, name: row.name.clone(), current, earlier })
+    Some(EnvironmentRecord {
+        tree: row.tree,
+        name: row.name.clone(),
+        current,
+        earlier,
+        held: row.held,
+    })
 }

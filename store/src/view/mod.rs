@@ -10,9 +10,11 @@ mod batch;
 mod cluster;
 mod enrolment;
 mod files;
+mod freezes;
 mod jobs;
 mod keys;
 mod minions;
+mod notices;
 mod pillar;
 mod targets;
 

@@ -51,6 +51,7 @@ fn advance(replica: &TestReplica, number: u8) -> Advance {
         }],
         subject: format!("change {number}"),
         forced: false,
+        restores: None,
     }
 }
 

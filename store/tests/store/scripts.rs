@@ -19,6 +19,7 @@ use saltern_store::command::{
 use saltern_store::secret::DrawnSecret;
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
+use saltern_wire::freeze::name_some;
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
@@ -158,6 +159,10 @@ impl ScriptRunner {
             }
             Effect::Files { tree, environment, commit } => {
                 format!("{tree}/{environment} at {commit:?}")
+            }
+            Effect::Freeze { change, freeze, minions, .. } => {
+                let names = self.replicas[0].tables.sorted_names(minions);
+                format!("freeze of {} {} for {}", freeze.by, change.as_str(), name_some(&names))
             }
             Effect::SnapshotInstalled => "everything".into(),
         }

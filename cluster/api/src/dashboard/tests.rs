@@ -174,6 +174,7 @@ fn minion_view(text: &str) -> MinionView {
         grains: Some(grains),
         coverage: PARTIAL_COVERAGE,
         cloned: None,
+        freezes: Vec::new(),
         storage_error: None,
         fanout_error: None,
         congestion_refusal: None,

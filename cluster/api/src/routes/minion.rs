@@ -109,6 +109,7 @@ fn minion_view(
     let whereabouts = api.presence.where_is(&id);
     MinionView {
         cloned: api.consensus.tables().cloned_since(&id),
+        freezes: api.consensus.tables().freezes_of(ordinal),
         storage_error: whereabouts.trouble,
         fanout_error: whereabouts.fanout_error,
         congestion_refusal: whereabouts.congestion_refusal,

@@ -92,6 +92,7 @@ impl InboxFixture {
                 | Command::Access(_)
                 | Command::Files(_)
                 | Command::Pillar(_)
+                | Command::Freeze(_)
                 | Command::Audit(_) => None,
             });
 

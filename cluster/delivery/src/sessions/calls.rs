@@ -67,6 +67,7 @@ pub(crate) fn cost_of(call: &Call) -> u32 {
         Call::MineReport(reports) => reports.len() * 1024,
         Call::Files(call) => super::files::weight(call),
         Call::Pillar(_) => PILLAR_COST_BYTES,
+        Call::Freeze { .. } => return super::states::FREEZE_COST,
         Call::Plan(_) | Call::Startup(..) => return super::states::COST,
         Call::MineGet { target, .. } => target.expression.len() * 16,
     };
@@ -159,6 +160,7 @@ pub(crate) async fn execute_call(
             CallResponse::Files(super::files::answer(shared, caller, call).await?),
             shared.replica.revision(),
         )),
+        Call::Freeze { confirmed } => super::states::freezes(shared, caller, confirmed).await,
         // The minion fetches a plan, the stored result of a dry run.
         Call::Plan(id) => super::states::plan(shared, caller, id).await,
         // The minion has started, and asks for its `startup_states` to be run.

@@ -1,6 +1,7 @@
 //! Calls that a minion makes for its state runs.
 //!
-//! A minion can fetch its own part of a plan, and can request a job that runs its `startup_states`.
+//! A minion can ask whether it is frozen, fetch its own part of a plan, and request a job that runs
+//! its `startup_states`.
 //!
 //! **Invariants.** A minion can open a job only for itself, and only for the committed state tree.
 //! It may have one such job at a time, and few per minute. A hostile minion therefore cannot
@@ -13,6 +14,7 @@ use crate::submit::Jobs;
 use parking_lot::Mutex;
 use saltern_store::Tables;
 use saltern_wire::api::SubmitJobRequest;
+use saltern_wire::freeze::NAMED_MAX;
 use saltern_wire::plan::{HASH_KEY, PlanId, STARTUP_KEYWORD, StartupStates};
 use saltern_wire::session::{CallError, CallResponse};
 use saltern_wire::target::{Target, TargetKind};
@@ -24,6 +26,10 @@ use std::time::Duration;
 /// The rate-limit cost of a minion's call that fetches its part of a plan or requests its
 /// `startup_states`. The cost is high because a call may read a return of the maximum size.
 pub(super) const COST: u32 = 500;
+
+/// The rate-limit cost of a minion's question whether it is frozen, which may involve other
+/// masters.
+pub(super) const FREEZE_COST: u32 = 16;
 
 /// The length of one state's hash in a plan, in bytes.
 const HASH_BYTES: usize = 64;
@@ -57,6 +63,26 @@ impl Sessions {
     pub fn enable_startup_states(&self, jobs: Arc<Jobs>) {
         self.shared.startups.jobs.get_or_init(|| jobs);
     }
+}
+
+/// Returns the oldest few freezes that cover the calling minion. If `confirmed` is set, they
+/// include every freeze that was committed before the call.
+///
+/// Fails with `NoQuorum` if no majority confirms that in time.
+pub(super) async fn freezes(
+    shared: &SessionsState,
+    caller: &Caller<'_>,
+    confirmed: bool,
+) -> Result<(CallResponse, LogIndex), CallError> {
+    if confirmed {
+        let time_left = caller.deadline.saturating_sub(shared.io.clock.monotonic());
+        shared.replica.confirm(time_left).await.map_err(|_| CallError::NoQuorum)?;
+    }
+
+    let revision = shared.replica.revision();
+    let mut freezes = shared.replica.tables().freezes_of(caller.ordinal);
+    freezes.truncate(NAMED_MAX);
+    Ok((CallResponse::Freezes(freezes), revision))
 }
 
 /// Returns the hashes of the states that the calling minion reported in the dry run that made the

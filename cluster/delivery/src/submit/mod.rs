@@ -476,6 +476,7 @@ pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submit
     SubmittedJob {
         jid,
         targeted,
+        notices: job.as_ref().map(|job| tables.job_notices(job, None)).unwrap_or_default(),
         unmatched: explain_unmatched(tables, &job.map(|job| job.unmatched).unwrap_or_default()),
     }
 }

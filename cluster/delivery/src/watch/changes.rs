@@ -82,8 +82,10 @@ pub fn changes(
         return Ok(None);
     }
 
+    let readable = minions.iter().map(|(ordinal, ..)| ordinal.0).collect();
     let changes = JobChanges {
         jid,
+        notices: tables.job_notices(&stored.job, Some(&readable)),
         plan: None,
         revisions: stored.job.revisions.unwrap_or_default(),
         changes: Default::default(),

@@ -311,6 +311,16 @@ pub fn events_of_entry(entry: &AppliedEntry, tables: &Tables) -> Vec<Event> {
                 let data = json!({ "tree": tree, "saltenv": environment, "commit": commit });
                 emit(format!("salt/fileserver/{tree}/update"), data);
             }
+            Effect::Freeze { change, freeze, minions, by } => {
+                let data = json!({
+                    "minions": tables.sorted_names(minions),
+                    "user": by,
+                    "frozen_by": freeze.by,
+                    "reason": freeze.reason,
+                    "until": freeze.until,
+                });
+                emit(format!("salt/freeze/{}", change.as_str()), data);
+            }
             Effect::Settings { settings } => {
                 emit("salt/config".into(), json!({ "settings": settings }))
             }

@@ -202,6 +202,7 @@ impl JobFollower {
                 | Effect::Mine { .. }
                 | Effect::MasterList { .. }
                 | Effect::Files { .. }
+                | Effect::Freeze { .. }
                 | Effect::Settings { .. } => {}
             }
         }

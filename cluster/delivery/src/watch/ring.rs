@@ -194,6 +194,7 @@ fn produces_event(effect: &Effect) -> bool {
         | Effect::Mine { .. }
         | Effect::MasterList { .. }
         | Effect::Files { .. }
+        | Effect::Freeze { .. }
         | Effect::Settings { .. }
         | Effect::SnapshotInstalled => true,
     }
@@ -207,6 +208,7 @@ fn estimate_size(effect: &Effect) -> usize {
         Effect::JobAccepted { accepted } => accepted.len() * 24,
         Effect::MasterList { master_list } => master_list.len(),
         Effect::Released { ordinals, .. } => ordinals.serialized_size(),
+        Effect::Freeze { freeze, minions, .. } => freeze.reason.len() + minions.serialized_size(),
         Effect::Mine { functions, .. } => functions.iter().map(String::len).sum(),
         Effect::Key { .. }
         | Effect::Settled { .. }

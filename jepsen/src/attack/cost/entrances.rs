@@ -75,6 +75,7 @@ pub fn entrance_of_call(call: &Call) -> Option<&'static str> {
         | Call::Facts(_)
         | Call::Files(_)
         | Call::Plan(_)
+        | Call::Freeze { .. }
         | Call::Startup(..) => None,
     }
 }

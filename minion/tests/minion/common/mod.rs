@@ -720,6 +720,7 @@ fn handle_call(context: &MasterContext, call: Call) -> Result<CallResponse, Call
             let digest = blake3::hash(&bytes).into();
             return Ok(CallResponse::Pillar(PillarPart { digest, len: bytes.len() as u64, bytes }));
         }
+        Call::Freeze { .. } => return Ok(CallResponse::Freezes(Vec::new())),
         Call::Files(_) | Call::Pillar(_) | Call::Plan(_) | Call::Startup(..) => {
             return Err(CallError::Invalid("this master has no files".into()));
         }

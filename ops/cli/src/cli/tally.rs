@@ -293,7 +293,12 @@ mod tests {
         let jid = "20261123000630290107".parse().expect("a jid");
         Tally::new(
             "test.ping".into(),
-            SubmittedJob { jid, targeted: vec![id("web-a"), id("web-b")], unmatched: Vec::new() },
+            SubmittedJob {
+                jid,
+                targeted: vec![id("web-a"), id("web-b")],
+                unmatched: Vec::new(),
+                notices: Vec::new(),
+            },
         )
     }
 

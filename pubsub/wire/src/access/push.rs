@@ -28,6 +28,24 @@ impl<'a> PushPattern<'a> {
 }
 
 impl Grant {
+    /// Checks that this grant allows rolling an environment back, and resuming it afterwards.
+    /// `caller` is the name of the grant's holder, for the error message.
+    ///
+    /// A rollback discards the changes of every source, so it counts as a forced push. Only an
+    /// admin may roll back pillar, because an old top file can give a minion other data (ADR 51).
+    pub fn may_roll_back(
+        &self,
+        caller: &str,
+        tree: TreeKind,
+        environment: &Environment,
+    ) -> Result<(), Denied> {
+        let forced = true;
+        match tree {
+            TreeKind::Files => self.may_push(caller, tree, environment, forced),
+            TreeKind::Pillar => self.require(caller, Role::Admin),
+        }
+    }
+
     /// Checks that this grant allows pushing to `environment` of `tree`. With `force`, the push may
     /// also discard previously pushed history. `caller` is the name of the grant's holder, for the
     /// error message.

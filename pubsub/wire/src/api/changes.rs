@@ -33,6 +33,9 @@ pub struct JobChanges {
     pub commands: BTreeMap<String, Vec<MinionId>>,
     /// The minions that have not returned.
     pub missing: Vec<MissingMinion>,
+    /// Conditions that affect the job or its plan, such as minions that are frozen now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
 }
 
 /// The configuration drift on one minion, according to its newest plan (a `state.plan` dry run). A

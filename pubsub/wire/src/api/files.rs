@@ -16,6 +16,9 @@ pub struct EnvironmentView {
     pub current: FileRevision,
     /// The names of the reachable masters that have the current revision on disk.
     pub masters: Vec<String>,
+    /// Whether the environment was rolled back, and ignores its sources until it is resumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
 }
 
 /// A file or directory in a revision of an environment.
@@ -83,6 +86,34 @@ pub struct RemoveSources {
     pub environment: Environment,
     /// The kind of sources to remove. Null removes all sources.
     pub source: Option<SourceKind>,
+}
+
+/// A request to make an earlier revision of an environment current again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RollbackRequest {
+    /// The tree that the environment belongs to: files or pillar.
+    pub tree: TreeKind,
+    /// The environment to roll back.
+    pub environment: Environment,
+    /// The number (`version`) of the revision to restore, or a prefix of its commit id. Defaults to
+    /// the previous revision with other files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// The number (`version`) of the current revision. If it is given, the request fails when the
+    /// environment has changed since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
+}
+
+/// A request to let an environment follow its sources again after a rollback.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResumeRequest {
+    /// The tree that the environment belongs to: files or pillar.
+    pub tree: TreeKind,
+    /// The environment to resume.
+    pub environment: Environment,
 }
 
 /// The result of pushing files to an environment, or of removing its sources.

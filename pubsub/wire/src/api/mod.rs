@@ -206,6 +206,10 @@ pub struct SubmittedJob {
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmatched: Vec<MissingMinion>,
+    /// Conditions that affect the job, such as frozen minions or an environment that was rolled
+    /// back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
 }
 
 /// A page of jobs, newest first.
@@ -455,6 +459,9 @@ pub struct MinionView {
     /// minion's jobs are on hold until an operator accepts the key again or deletes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloned: Option<LogicalTime>,
+    /// The freezes that stop state runs on the minion, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub freezes: Vec<crate::freeze::Freeze>,
     /// A problem with the minion's data directory, as reported by the minion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage_error: Option<String>,

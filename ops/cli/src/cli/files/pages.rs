@@ -6,6 +6,7 @@ use crate::output::{Printable, document};
 use saltern_wire::Value;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::environment::{FileRevision, Source};
+use saltern_wire::rollback::hold_notice;
 
 /// The output of `files environments`.
 pub(super) struct Environments(pub(super) Vec<EnvironmentView>);
@@ -49,7 +50,7 @@ impl Printable for Environments {
 
     fn nested(&self) -> String {
         let mut text = String::new();
-        for EnvironmentView { tree, name, current, masters } in &self.0 {
+        for EnvironmentView { tree, name, current, masters, held } in &self.0 {
             let holders = if masters.is_empty() {
                 "no reachable master".into()
             } else {
@@ -61,6 +62,10 @@ impl Printable for Environments {
                 current.commit.short()
             );
 
+            if *held {
+                let notice = sanitize(&hold_notice(*tree, name, current));
+                text += &format!("    {}\n", paint(BAD, &notice));
+            }
             for source in &current.sources {
                 text += &format!("    {}\n", sanitize(&source_line(source)));
             }
@@ -72,9 +77,9 @@ impl Printable for Environments {
     fn table(&self) -> Table {
         let mut table =
             Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
-        for EnvironmentView { tree, name, current, masters } in &self.0 {
+        for EnvironmentView { tree, name, current, masters, held } in &self.0 {
             let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
-            let revision = current.commit.short();
+            let revision = current.commit.short() + if *held { " (held)" } else { "" };
             let since = current.time.to_string();
             table.row([
                 tree.to_string(),
@@ -198,10 +203,10 @@ impl Printable for FileLogOutput {
     }
 
     fn table(&self) -> Table {
-        let mut table = Table::new(&["REVISION", "TIME", "BY", "SUBJECT"]);
-        for FileRevision { commit, time, by, subject, forced, .. } in &self.0 {
+        let mut table = Table::new(&["REVISION", "TIME", "BY", "NUMBER", "SUBJECT"]);
+        for FileRevision { commit, version, time, by, subject, forced, .. } in &self.0 {
             let subject = if *forced { format!("{subject} (forced)") } else { subject.clone() };
-            table.row([commit.short(), time.to_string(), by.clone(), subject]);
+            table.row([commit.short(), time.to_string(), by.clone(), version.to_string(), subject]);
         }
         table
     }

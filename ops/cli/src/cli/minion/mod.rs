@@ -324,6 +324,7 @@ mod tests {
             grains: None,
             coverage: None,
             cloned: None,
+            freezes: Vec::new(),
             storage_error: None,
             fanout_error: None,
             congestion_refusal: None,

@@ -1,0 +1,68 @@
+//! The rows of freezes. They share a table with the labels of minions, and their keys have their
+//! own tag byte.
+
+use crate::error::StoreError;
+use crate::kv::{Direction, Key, KeyRange, Table};
+use crate::table::overlay::{Overlay, Read};
+use roaring::RoaringBitmap;
+use saltern_wire::codec::Encoded;
+use saltern_wire::freeze::Freeze;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The byte that follows the shard prefix in the row key of a freeze.
+const KEY_TAG: u8 = b'f';
+
+/// The in-memory copy of all freezes, by id, and so from the oldest to the newest.
+pub(crate) type Freezes = BTreeMap<u64, FreezeRow>;
+
+/// A freeze and the minions that it covers.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FreezeRow {
+    pub(crate) freeze: Freeze,
+    /// The ordinals of the frozen minions. A stored row has at least one.
+    #[serde(with = "saltern_wire::job::bitmap")]
+    pub(crate) minions: RoaringBitmap,
+}
+
+impl Encoded for FreezeRow {
+    const KIND: u8 = 116;
+}
+
+/// Returns whether `subject`, a row key without its shard prefix, belongs to a freeze.
+pub(crate) fn is_subject(subject: &[u8]) -> bool {
+    matches!(subject, [KEY_TAG, id @ ..] if id.len() == size_of::<u64>())
+}
+
+/// Stores `row` in both the table and `all`, its in-memory copy. A row without minions is deleted
+/// from both instead.
+pub(crate) fn put(overlay: &mut Overlay, all: &mut Freezes, mut row: FreezeRow) {
+    let id = row.freeze.id;
+    if row.minions.is_empty() {
+        overlay.delete(Table::Pillar, key(id));
+        all.remove(&id);
+        return;
+    }
+
+    // A bitmap's encoding depends on its history, and all replicas must write the same bytes.
+    row.minions = row.minions.iter().collect();
+    overlay.put(Table::Pillar, key(id), saltern_wire::encode(&row));
+    all.insert(id, row);
+}
+
+/// Loads all freezes.
+///
+/// Fails if a row cannot be read or decoded.
+pub(crate) fn all(read: &impl Read) -> Result<Freezes, StoreError> {
+    let range = KeyRange::prefix(super::key(&[&[KEY_TAG]]));
+    let mut all = Freezes::new();
+    for (_, row) in read.scan(Table::Pillar, &range, Direction::Forward, usize::MAX)? {
+        let row: FreezeRow = super::decode(Table::Pillar, &row)?;
+        all.insert(row.freeze.id, row);
+    }
+    Ok(all)
+}
+
+fn key(id: u64) -> Key {
+    super::key(&[&[KEY_TAG], &id.to_be_bytes()])
+}
