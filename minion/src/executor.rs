@@ -50,6 +50,10 @@ pub struct JobSpec {
     /// The version of the pillar that the job names, if the cluster has a pillar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pillar_version: Option<PillarVersion>,
+    /// The state runs that must end before this one starts. `None` unless the job is a state run
+    /// that waits for its turn by default, because it was kept for this minion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_after: Option<Vec<JobId>>,
     /// The user who submitted the job.
     pub user: String,
     /// The job's target expression, as the operator wrote it.
@@ -83,6 +87,7 @@ impl JobSpec {
             keywords: job.keywords.clone(),
             revisions: job.revisions.clone(),
             pillar_version: job.pillar_version,
+            runs_after: None,
             user: job.user.clone(),
             target: job.target.clone(),
             output_bytes_max: output_bytes_max as u64,

@@ -143,6 +143,7 @@ fn fuzz_dir_files() {
         target: testing::job(1, "cmd.run").target,
         output_bytes_max: 1 << 20,
         pid: 7,
+        runs_after: None,
         pillar_version: None,
         revisions: None,
         host: None,

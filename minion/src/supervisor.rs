@@ -111,6 +111,10 @@ impl Executor for SupervisedExecutor {
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
 
+        // Later state runs wait while this file exists, so it must not appear only once the
+        // supervisor has started. If it cannot be created, the supervisor reports that.
+        let _ = File::options().append(true).create(true).mode(0o600).open(self.dir.job_lock(jid));
+
         // Send the job to the supervisor and wait for its exit in the background.
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
@@ -288,6 +292,7 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         masters: Some(masters),
         revisions: spec.revisions.clone(),
         pillar_version: spec.pillar_version,
+        runs_after: spec.runs_after.clone(),
         ..RunLocation::local(dir.root().into())
     };
     fault_point!("job.run.before");

@@ -88,6 +88,7 @@ fn run_engine(mut work: JobSpec, context: Context, masters: Lockstep) -> Functio
         masters: Some(Arc::new(masters)),
         revisions: work.revisions.clone(),
         pillar_version: None,
+        runs_after: None,
     };
 
     let (_, settings) = work.host.take().unwrap_or_default();

@@ -379,6 +379,13 @@ pub struct DataDirLock(
     #[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File,
 );
 
+/// Returns whether the job `jid` has been handed to a supervisor process and has no outcome yet.
+/// `root` is the data directory.
+pub fn is_job_unfinished(root: &Path, jid: JobId) -> bool {
+    // An outcome is deleted together with the job's lock file.
+    !root.join(format!("outbox/{jid}")).exists() && root.join(format!("jobs/{jid}.lock")).exists()
+}
+
 /// Locks the data directory at `root` for this process, and creates the directory if necessary.
 /// This always uses the real file system.
 ///

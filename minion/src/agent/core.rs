@@ -124,6 +124,10 @@ pub(super) struct AgentCore {
     pub(super) mine_awaits_grains: bool,
     pub(super) facts: GrainStore,
     pub(super) running: BTreeMap<JobId, RunningJob>,
+    /// The time at which the minion last connected to a master for its primary session.
+    pub(super) connected_at: Duration,
+    /// The last job that was submitted before the minion could receive it.
+    pub(super) kept_job: Option<JobId>,
     /// The time at which the jobs that need polling are next checked.
     next_job_poll: Duration,
     /// The time at which the progress of a state run is next reported to the masters.
@@ -260,6 +264,8 @@ impl AgentCore {
             to_claim: BTreeSet::new(),
             calls: Calls::default(),
             running: BTreeMap::new(),
+            connected_at: now,
+            kept_job: None,
             next_job_poll: now,
             next_progress: None,
             next_dir_check: now,
@@ -481,7 +487,8 @@ impl AgentCore {
     /// Starts a journalled job in the executor. If that fails, stores the failure as the job's
     /// outcome.
     fn start(&mut self, job: &Job) {
-        let job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
+        let mut job_spec = JobSpec::from_job(job, &self.config.id, self.config.output_bytes_max);
+        job_spec.runs_after = self.runs_before(job);
         let trace = job.trace.as_ref().map(|trace| trace.trace_id());
         tracing::info!(
             jid = %job.jid,
@@ -505,6 +512,17 @@ impl AgentCore {
                 self.store_outcome(job.jid, modules::outcome(&job.function, result, 0));
             }
         }
+    }
+
+    /// Returns the state runs for which `job` waits, or `None` if it does not wait for its turn.
+    ///
+    /// Jobs that were kept for an offline minion arrive together, oldest first, and nobody is there
+    /// to repeat one that finds another running. So they wait, and so does every state run that
+    /// arrives before they have ended.
+    fn runs_before(&self, job: &Job) -> Option<Vec<JobId>> {
+        let mut specs = self.running.values().filter_map(|running| running.spec.as_ref());
+        let waits = self.kept_job == Some(job.jid) || specs.any(|spec| spec.runs_after.is_some());
+        (waits && catalog::is_in_state_module(&job.function)).then(|| self.state_runs().collect())
     }
 
     /// Starts a journalled job as a cancellable future in the agent's loop. This is for functions

@@ -18,6 +18,9 @@ use saltern_wire::master::MasterList;
 use saltern_wire::session::{Attach, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
+/// The longest time that the delivery of a job to a connected minion normally takes.
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
+
 /// The time that a master with a valid certificate has to prove that it is in the newest master
 /// list.
 const ADMIT_TIME: Duration = Duration::from_secs(5);
@@ -316,6 +319,18 @@ impl AgentCore {
         offer.remaining_ms = offer.remaining_ms.saturating_sub(self.stall.age_ms(now));
         let capacity = self.check_capacity();
         let actions = self.rules.handle_offer(&offer, &capacity);
+
+        // A job was kept for this minion if it is older than the session, or than a normal delivery
+        // takes, as after the host was suspended.
+        let live_age_max = now.saturating_sub(self.connected_at).min(DELIVERY_TIME_MAX);
+        for action in &actions {
+            if let crate::job_rules::Action::Start(job) = action
+                && Duration::from_millis(job.ttl_ms.saturating_sub(offer.remaining_ms)) > live_age_max
+            {
+                self.kept_job = Some(job.jid);
+            }
+        }
+
         self.perform(actions);
         ConnectionAction::Stay
     }

@@ -398,6 +398,7 @@ impl AgentLoop {
                 let timeouts = self.core.liveness_timeouts();
                 let mut connection = Connection::new(session, address, timeouts, now, &self.tasks);
                 self.core.handle_new_session(&mut connection, now);
+                self.core.connected_at = now;
 
                 // Introduce the minion, and request proof of the newest master list if that is due.
                 let attach = self

@@ -336,3 +336,47 @@ async fn orphans_of_a_killed_supervisor_are_killed_before_the_job_is_reported_in
         minion.stop().await;
     }
 }
+
+/// The fake master offers jobs of which most of the time to live has passed, as after an absence.
+/// Their ids descend, as they can if the clocks of the masters differ.
+#[tokio::test]
+async fn state_runs_that_were_kept_for_the_minion_run_in_the_order_of_their_offers() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let root = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(root.path(), &[1]);
+    config.states.local = true;
+    let minion = start_minion(&cluster, config).await;
+
+    let order = root.path().join("order");
+    let jobs = [4, 3, 2, 1].map(|number| {
+        let sls = format!("note: {{cmd.run: [name: 'echo {number} >> {}']}}", order.display());
+        cluster.job("state.template_str", vec![json!(sls)])
+    });
+    for job in jobs.iter().rev() {
+        master.offer(job, &master.identity);
+    }
+
+    for job in &jobs {
+        let outcome = cluster.outcome(job.jid).await;
+        assert!(outcome.success, "{outcome:?}");
+    }
+    assert_eq!(std::fs::read_to_string(order).expect("read"), "1\n2\n3\n4\n");
+    minion.stop().await;
+}
+
+#[tokio::test]
+async fn a_state_run_does_not_wait_for_its_own_lock() {
+    let mut cluster = FakeCluster::new(&[1]);
+    let master = cluster.master(1).await;
+    let root = tempfile::tempdir().expect("a directory");
+    let mut config = cluster.config(root.path(), &[1]);
+    config.states.local = true;
+    let minion = start_minion(&cluster, config).await;
+
+    let sls = "{% set inner = salt['state.single']('test.nop', 'inner') %}\nouter: test.nop";
+    let job = cluster.job("state.template_str", vec![json!(sls)]);
+    master.offer(&job, &master.identity);
+    cluster.outcome(job.jid).await;
+    minion.stop().await;
+}

@@ -16,6 +16,7 @@ use std::net::Shutdown;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
@@ -39,19 +40,24 @@ const CONNECTIONS_MAX: usize = 64;
 /// message to a master.
 const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
 
+/// The time after which an interactive client says that it is waiting for a master.
+const QUIET_MAX: Duration = Duration::from_secs(5);
+
 /// An implementation of [`Masters`] that reaches the agent of a data directory through the agent's
 /// Unix socket.
 pub struct SocketMasters {
     data_dir: PathBuf,
     /// The maximum time for which a request is retried while the agent is unreachable.
     retry_timeout: Duration,
+    /// Whether the next slow request is reported to the operator.
+    reports_delay: AtomicBool,
 }
 
 impl SocketMasters {
     /// Creates a client for the agent of `data_dir`. The agent need not be running yet, because
     /// requests wait for it.
     pub fn new(data_dir: &Path) -> Self {
-        Self { data_dir: data_dir.into(), retry_timeout: MASTER_CALL_TIMEOUT }
+        Self { data_dir: data_dir.into(), retry_timeout: MASTER_CALL_TIMEOUT, reports_delay: false.into() }
     }
 
     /// Creates a client for interactive use. If the agent of `data_dir` is not running now,
@@ -61,7 +67,28 @@ impl SocketMasters {
         Self {
             data_dir: data_dir.into(),
             retry_timeout: if is_running { MASTER_CALL_TIMEOUT } else { Duration::ZERO },
+            reports_delay: true.into(),
         }
+    }
+
+    /// Reads the agent's response to the end of the stream and decodes it.
+    fn read_response(&self, mut stream: UnixStream) -> io::Result<Response> {
+        let mut bytes = Vec::new();
+        stream.set_read_timeout(self.reports_delay.load(Ordering::Relaxed).then_some(QUIET_MAX))?;
+        while let Err(error) = stream.read_to_end(&mut bytes) {
+            if error.kind() != io::ErrorKind::WouldBlock {
+                return Err(error);
+            }
+            if self.reports_delay.swap(false, Ordering::Relaxed) {
+                tracing::warn!(
+                    "waiting up to {} s for a master to respond; to use this host's own files \
+                     instead, pass --local",
+                    MASTER_CALL_TIMEOUT.as_secs()
+                );
+            }
+        }
+
+        decode(&bytes).map_err(io::Error::other)
     }
 
     /// Connects to the agent and sends an encoded request. Returns the stream from which to read
@@ -88,7 +115,7 @@ impl Masters for SocketMasters {
             let mut waited = Duration::ZERO;
             loop {
                 let may_have_run = sent.is_ok();
-                match sent.and_then(read_response) {
+                match sent.and_then(|stream| self.read_response(stream)) {
                     Ok(response) => return Ok(response),
                     Err(_) if may_have_run && !is_repeatable => {
                         return Err(
@@ -113,13 +140,6 @@ impl Masters for SocketMasters {
             }
         })
     }
-}
-
-/// Reads the agent's response to the end of the stream and decodes it.
-fn read_response(mut stream: UnixStream) -> io::Result<Response> {
-    let mut bytes = Vec::new();
-    stream.read_to_end(&mut bytes)?;
-    decode(&bytes).map_err(io::Error::other)
 }
 
 /// Calls `open` with a short address for the agent's socket in `data_dir`.

@@ -57,12 +57,14 @@ pub struct RunLocation {
     pub revisions: Option<Revisions>,
     /// The version of the pillar that the job names. `None` if there is no job or no pillar.
     pub pillar_version: Option<PillarVersion>,
+    /// The jobs that must end before this one runs states. If it is set, `queue` defaults to true.
+    pub runs_after: Option<Vec<saltern_wire::JobId>>,
 }
 
 impl RunLocation {
     /// Returns a location for a masterless run on this machine.
     pub fn local(data_dir: PathBuf) -> Self {
-        Self { data_dir, root: "/".into(), masters: None, revisions: None, pillar_version: None }
+        Self { data_dir, root: "/".into(), masters: None, revisions: None, pillar_version: None, runs_after: None }
     }
 }
 

@@ -253,11 +253,17 @@ impl Engine {
         // Take the run lock, unless the function only shows data or is `concurrent`.
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
 
-        // With `queue`, wait for the lock instead of failing. Plans and deployments do so by
-        // default.
+        // With `queue`, wait for the lock instead of failing. Plans, deployments and jobs that were
+        // kept for this minion do so by default.
+        let runs_after = self.run_context.location.runs_after.as_deref();
         let queues_by_default = matches!(verb, "plan" | "apply_plan" | "deploy")
+            || runs_after.is_some()
             || self.run_context.option("state_queue") == true;
         let queue = exclusive && args.flag("queue", queues_by_default)?;
+        if queue {
+            let earlier = runs_after.unwrap_or_default();
+            RunLock::wait_for_jobs(&self.data_dir, &self.host, earlier).map_err(refuse)?;
+        }
         let lock = if exclusive {
             Some(RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
         } else {

@@ -4,7 +4,7 @@
 //! The kernel releases the lock when its process exits, so a killed run never blocks a later one.
 //! The progress line is only informational, and a failure to write it does not stop the run.
 
-use saltern_modules::dir::RUN_LOCK_FILE;
+use saltern_modules::dir::{self, RUN_LOCK_FILE};
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
 use std::fs::{DirBuilder, File, TryLockError};
@@ -15,6 +15,9 @@ use std::time::Duration;
 
 /// The delay between attempts to take the lock.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The directory, in the data directory, of the tickets of the jobs that wait for the lock.
+const QUEUE_DIR: &str = "states.queue";
 
 /// The exclusive lock that a state run holds on this minion. Dropping it releases the lock.
 pub(super) struct RunLock {
@@ -64,6 +67,8 @@ impl RunLock {
             Some(jid) if queue => Ticket::create(data_dir, jid).ok(),
             Some(_) | None => None,
         };
+        let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
+        let mut reported = String::new();
         while !ticket.as_ref().is_none_or(Ticket::is_first)
             || !is_granted(file.try_lock()).map_err(lock_error)?
         {
@@ -73,11 +78,25 @@ impl RunLock {
                         "{holder}; pass queue=True to wait for it"
                     )));
                 }
-                Some(_) | None => host.sleep(RETRY_DELAY)?,
+                // A run that a state of this job starts must not wait for that job.
+                Some(holder) if !job.is_empty() && holder.contains(&job) => {
+                    return Err(FunctionError::Failed(format!(
+                        "{holder}; pass concurrent=True to run states from within it"
+                    )));
+                }
+                Some(holder) => {
+                    let run = holder.split(", at ").next().unwrap_or_default();
+                    if reported != run {
+                        tracing::warn!("{run}; waiting for it to finish");
+                        run.clone_into(&mut reported);
+                    }
+                }
+                None => {}
             }
+
+            host.sleep(RETRY_DELAY)?;
         }
 
-        let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let lock = Self {
             file,
             description: format!(
@@ -88,6 +107,20 @@ impl RunLock {
 
         lock.set_progress("rendering");
         Ok(lock)
+    }
+
+    /// Waits until all `jobs` have ended. Fails if the run is stopped while it waits.
+    pub(super) fn wait_for_jobs(
+        data_dir: &Path,
+        host: &Host,
+        jobs: &[JobId],
+    ) -> Result<(), FunctionError> {
+        for jid in jobs {
+            while dir::is_job_unfinished(data_dir, *jid) {
+                host.sleep(RETRY_DELAY)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the description and latest progress of the run that holds the lock, or `None` if no
@@ -130,7 +163,7 @@ struct Ticket {
 impl Ticket {
     /// Adds the job `jid` to the queue by creating and locking its ticket file.
     fn create(data_dir: &Path, jid: JobId) -> io::Result<Self> {
-        let dir = data_dir.join("states.queue");
+        let dir = data_dir.join(QUEUE_DIR);
         std::fs::create_dir_all(&dir)?;
         let path = dir.join(jid.to_string());
         let file = File::create(&path)?;
@@ -157,11 +190,15 @@ impl Drop for Ticket {
 }
 
 /// Returns the progress of the job `jid`, such as `state 3 of 9: file.managed`. Returns `None` if
-/// that job is not the one that is running states.
+/// that job neither runs states nor waits for a run of `salt-call`.
 ///
 /// The state's ID is left out, because a template may have put a secret into it.
 pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
     let holder = RunLock::holder(data_dir).ok()??;
+    if !holder.contains(" with jid ") && data_dir.join(QUEUE_DIR).join(jid.to_string()).exists() {
+        return Some("the start, waiting for a state run of salt-call".into());
+    }
+
     let (_, progress) = holder.split_once(&format!(" with jid {jid}, at "))?;
     progress.split(" '").next().map(Into::into)
 }
