@@ -325,7 +325,8 @@ impl AgentCore {
         let live_age_max = now.saturating_sub(self.connected_at).min(DELIVERY_TIME_MAX);
         for action in &actions {
             if let crate::job_rules::Action::Start(job) = action
-                && Duration::from_millis(job.ttl_ms.saturating_sub(offer.remaining_ms)) > live_age_max
+                && Duration::from_millis(job.ttl_ms.saturating_sub(offer.remaining_ms))
+                    > live_age_max
             {
                 self.kept_job = Some(job.jid);
             }

@@ -287,8 +287,9 @@ pub fn missing(
         Some(activity) => format!("delivered, still {activity}"),
         None => reason(progress, &whereabouts),
     };
-    let presence = depends_on_presence.then_some(whereabouts.presence);
-    MissingMinion { minion, state: progress, reason, presence, activity }
+    let presence =
+        (depends_on_presence || progress == Progress::Held).then_some(whereabouts.presence);
+    MissingMinion { minion, state: progress, reason, presence, activity, reboot_remaining_ms: None }
 }
 
 /// Describes how far a minion has come with the job `jid`.
@@ -302,6 +303,9 @@ fn activity(progress: Progress, whereabouts: &MinionPresence, jid: JobId) -> Opt
 
     match &whereabouts.progress {
         Some((running, state)) if *running == jid => Some(format!("running, at {state}")),
+        Some((other, _)) if whereabouts.trouble.is_none() => {
+            Some(format!("running, while job {other} holds the lock for state runs"))
+        }
         Some(_) | None => whereabouts.trouble.is_none().then(|| "running".to_owned()),
     }
 }

@@ -57,7 +57,11 @@ impl SocketMasters {
     /// Creates a client for the agent of `data_dir`. The agent need not be running yet, because
     /// requests wait for it.
     pub fn new(data_dir: &Path) -> Self {
-        Self { data_dir: data_dir.into(), retry_timeout: MASTER_CALL_TIMEOUT, reports_delay: false.into() }
+        Self {
+            data_dir: data_dir.into(),
+            retry_timeout: MASTER_CALL_TIMEOUT,
+            reports_delay: false.into(),
+        }
     }
 
     /// Creates a client for interactive use. If the agent of `data_dir` is not running now,

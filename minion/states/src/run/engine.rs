@@ -64,7 +64,14 @@ pub struct RunLocation {
 impl RunLocation {
     /// Returns a location for a masterless run on this machine.
     pub fn local(data_dir: PathBuf) -> Self {
-        Self { data_dir, root: "/".into(), masters: None, revisions: None, pillar_version: None, runs_after: None }
+        Self {
+            data_dir,
+            root: "/".into(),
+            masters: None,
+            revisions: None,
+            pillar_version: None,
+            runs_after: None,
+        }
     }
 }
 

@@ -3,24 +3,26 @@
 //! ```text
 //!   next() ─▶ Step         an event arrived and was added to the tally of returns
 //!          ─▶ Broken       the stream broke, and the next call tries the next master
-//!          ─▶ TimedOut     no new return arrived within the operator's timeout
+//!          ─▶ TimedOut     no minion is worth waiting for any longer
 //!          ─▶ Interrupted  Ctrl-C or SIGTERM arrived
 //! ```
 //!
-//! The timeout restarts with every return. While a batched job still has queued minions, the
-//! timeout is one day. The next return may have to wait for a free slot, and the job continues
-//! without this client anyway.
+//! While no return arrives, the follower asks a master what the minions are doing. From that,
+//! [`Wait`] decides how long to wait and what to tell the operator.
 
-use super::progress::{self, RunProgress};
 use super::tally::{Tally, TallyUpdate};
+use super::waiting::Wait;
 use super::{CliError, Session};
 use crate::termination::{TerminationSignal, termination_signal};
 use saltern_client::sse::Events;
-use saltern_wire::JobId;
-use saltern_wire::api::{ApiErrorCode, JobEvent};
-use std::pin::Pin;
+use saltern_pubsub::clock::SystemClock;
+use saltern_wire::api::{Answer, ApiErrorCode, JobEvent, JobView};
+use saltern_wire::io::Clock;
 use std::time::Duration;
-use tokio::time::{Sleep, sleep};
+use tokio::time::sleep;
+
+/// The time without a new return after which a master is asked what the minions are doing.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause before a broken stream is opened again. It prevents a tight loop against a master that
 /// closes streams immediately.
@@ -36,7 +38,8 @@ pub enum FollowEvent {
     Step(TallyUpdate),
     /// The event stream broke, with this message. The next call tries the next master.
     Broken(String),
-    /// No new return arrived within the operator's timeout.
+    /// No minion is worth waiting for any longer, or no master has responded for the operator's
+    /// timeout.
     TimedOut,
     /// A signal such as Ctrl-C arrived. The field is the exit code.
     Interrupted(u8),
@@ -48,100 +51,87 @@ pub struct JobFollower {
     path: String,
     /// The open event stream, or `None` if one must be opened.
     events: Option<Events>,
-    /// The time to wait for the next return.
-    timeout: Duration,
-    /// The timer that fires when the wait for the next return has timed out.
-    timer: Pin<Box<Sleep>>,
+    wait: Wait,
+    /// The clock whose monotonic time starts with the wait.
+    clock: SystemClock,
+    /// The time of the last return.
+    last_return: Duration,
+    /// The time at which a master is next asked about the job.
+    next_poll: Duration,
     interrupt: TerminationSignal,
     /// Whether the last stream broke, so that the next attempt must pause first.
     broke: bool,
-    /// The display of the progress of state runs, if enabled.
-    progress: Option<RunProgress>,
 }
 
 impl JobFollower {
-    /// Creates a follower for job `jid` that times out after `timeout` without a new return. Also
-    /// installs the handlers for Ctrl-C and other termination signals.
-    pub fn new(jid: JobId, timeout: Duration) -> Self {
+    /// Creates a follower for the job of `tally`, with the operator's `timeout`. Also installs the
+    /// handlers for Ctrl-C and other termination signals.
+    pub fn new(tally: &Tally, timeout: Duration) -> Self {
         Self {
-            path: format!("/v1/jobs/{jid}/events"),
+            path: format!("/v1/jobs/{}/events", tally.jid),
             events: None,
-            timeout,
-            timer: Box::pin(sleep(timeout)),
+            wait: Wait::new(tally.jid, &tally.function, timeout),
+            clock: SystemClock::new(),
+            last_return: Duration::ZERO,
+            next_poll: POLL_INTERVAL,
             interrupt: termination_signal(),
             broke: false,
-            progress: None,
         }
     }
 
-    /// Enables printing the progress of state runs while no return arrives. The follower then keeps
-    /// waiting for as long as a connected minion is running states.
+    /// Enables a message for each state that a minion reaches while no return arrives.
     pub fn show_progress(&mut self) {
-        self.progress = Some(RunProgress::default());
-    }
-
-    /// Restarts the timeout for the next return.
-    pub fn restart_timeout(&mut self) {
-        self.timer = Box::pin(sleep(self.timeout));
+        self.wait.shows_states = true;
     }
 
     /// Waits for the job's next event and adds it to `tally`, the record of the job's returns.
     /// Opens the event stream first if necessary. A timeout, a broken stream and a signal are
     /// returned as values.
     ///
-    /// Fails if the caller lacks permission to follow the job, or if showing the progress fails.
+    /// Fails if the caller lacks permission to follow the job, or if a message cannot be written.
     pub async fn next(
         &mut self,
         tally: &mut Tally,
         session: &mut Session,
     ) -> Result<FollowEvent, CliError> {
-        let Self { path, events, timer, interrupt, broke, .. } = self;
-
         // After a broken stream, pause before reconnecting.
-        if *broke {
+        if self.broke {
             tokio::select! {
-                () = sleep(RECONNECT_PAUSE) => *broke = false,
-                () = &mut *timer => return Ok(FollowEvent::TimedOut),
-                code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
+                () = sleep(RECONNECT_PAUSE) => self.broke = false,
+                code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
             }
-            return Box::pin(self.next(tally, session)).await;
+        }
+
+        let until_deadline = self.wait.deadline().saturating_sub(self.now());
+        let until_poll = self.next_poll.saturating_sub(self.now()).min(until_deadline);
+        if until_poll.is_zero() {
+            return self.poll(tally, session).await;
         }
 
         // Open the stream if necessary. Only a permission error is fatal.
-        let stream = match events {
-            Some(stream) => stream,
-            None => {
-                let opened = tokio::select! {
-                    opened = session.client.events(path, "", None) => {
-                        opened.map_err(CliError::from)
-                    }
-                    () = &mut *timer => return Ok(FollowEvent::TimedOut),
-                    code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
-                };
-
-                match opened {
-                    Ok(stream) => events.insert(stream),
-                    Err(error)
-                        if matches!(
-                            error.api_error_code(),
-                            Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden)
-                        ) =>
-                    {
-                        return Err(error);
-                    }
-                    Err(error) => return Ok(self.handle_broken_stream(error.to_string(), session)),
+        let Some(stream) = &mut self.events else {
+            let opened = tokio::select! {
+                opened = session.client.events(&self.path, "", None) => {
+                    opened.map_err(CliError::from)
                 }
-            }
+                () = sleep(until_deadline) => return Ok(FollowEvent::Step(TallyUpdate::Ignored)),
+                code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
+            };
+
+            return match opened {
+                Ok(stream) => {
+                    self.events = Some(stream);
+                    Ok(FollowEvent::Step(TallyUpdate::Ignored))
+                }
+                Err(error) if is_permission_error(&error) => Err(error),
+                Err(error) => Ok(self.handle_broken_stream(error.to_string(), session)),
+            };
         };
 
-        // Wait for an event. While none arrives, show the progress periodically if that is enabled.
         let event = tokio::select! {
             event = stream.next() => event,
-            () = sleep(progress::POLL_INTERVAL), if self.progress.is_some() => {
-                return self.poll_progress(tally, session).await;
-            }
-            () = &mut *timer => return Ok(FollowEvent::TimedOut),
-            code = &mut *interrupt => return Ok(FollowEvent::Interrupted(code)),
+            () = sleep(until_poll) => return Ok(FollowEvent::Step(TallyUpdate::Ignored)),
+            code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
 
         let event = match event {
@@ -157,21 +147,51 @@ impl JobFollower {
         }
     }
 
-    /// Prints which Salt states the job's minions are running. If any minion is still running
-    /// states, restarts the timeout for the next return.
-    ///
-    /// A batched job with queued minions has a longer timeout, which is not restarted.
-    async fn poll_progress(
+    /// Returns the time since the wait began.
+    fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    /// Asks a master what the job's minions are doing, and prints what has changed. Returns
+    /// `TimedOut` if that gives no reason to wait any longer.
+    async fn poll(
         &mut self,
         tally: &Tally,
         session: &mut Session,
     ) -> Result<FollowEvent, CliError> {
-        let is_running = tokio::select! {
-            shown = self.progress.get_or_insert_default().show(tally.jid, session) => shown?,
+        // No return has a higher ordinal, so the response contains only the missing minions.
+        let path = format!("/v1/jobs/{}", tally.jid);
+        let query = format!("after={}", u32::MAX);
+        let response: Result<Answer<JobView>, CliError> = tokio::select! {
+            response = session.client.get(&path, &query) => response.map_err(CliError::from),
             code = &mut self.interrupt => return Ok(FollowEvent::Interrupted(code)),
         };
-        if is_running && !tally.has_queued_minions() {
-            self.restart_timeout();
+
+        let now = self.now();
+        self.next_poll = now + POLL_INTERVAL;
+        let messages = match response {
+            // A master without a quorum learns of no more returns, so try the next one.
+            Ok(Answer { stale_ms: Some(_), .. }) => {
+                session.client.skip_current_server();
+                self.events = None;
+                Vec::from_iter(self.wait.handle_lost_masters(now))
+            }
+            Ok(Answer { value: view, .. }) => {
+                let batch = view.summary.batch.as_ref();
+                self.wait.handle_missing(&view.missing, batch, self.last_return, now)
+            }
+            Err(error) if is_permission_error(&error) => return Err(error),
+            // The master has not applied the job's entry yet.
+            Err(error) if error.api_error_code() == Some(ApiErrorCode::NotFound) => Vec::new(),
+            Err(_) => Vec::from_iter(self.wait.handle_lost_masters(now)),
+        };
+
+        for message in &messages {
+            session.screen.note(message)?;
+        }
+
+        if now >= self.wait.deadline() {
+            return Ok(FollowEvent::TimedOut);
         }
         Ok(FollowEvent::Step(TallyUpdate::Ignored))
     }
@@ -189,28 +209,20 @@ impl JobFollower {
         FollowEvent::Broken(cause)
     }
 
-    /// Adds `event` to `tally`, the record of the job's returns, and adjusts the timeout for the
-    /// next return. Returns what the event changed.
+    /// Adds `event` to `tally`, the record of the job's returns. A return restarts the timeout.
+    /// Returns what the event changed.
     fn apply_event(&mut self, event: JobEvent, tally: &mut Tally) -> TallyUpdate {
         let update = tally.handle_event(event);
-        match &update {
-            TallyUpdate::Returned(_) if !tally.has_queued_minions() => self.restart_timeout(),
-            TallyUpdate::Batch(batch) => {
-                // While minions are queued, the next return may have to wait long for a free slot.
-                let has_queued_minions = batch.held > 0 && !batch.status.paused;
-                let timeout = if has_queued_minions {
-                    Duration::from_secs(TIMEOUT_SECONDS_MAX)
-                } else {
-                    self.timeout
-                };
-                self.timer = Box::pin(sleep(timeout));
-            }
-            TallyUpdate::Returned(_)
-            | TallyUpdate::GivenUp(_)
-            | TallyUpdate::Ignored
-            | TallyUpdate::Done => {}
+        if matches!(update, TallyUpdate::Returned(_)) {
+            self.last_return = self.now();
+            self.next_poll = self.last_return + POLL_INTERVAL;
+            self.wait.handle_return(self.last_return);
         }
-
         update
     }
+}
+
+/// Returns whether a master has refused the caller's token or its permissions.
+fn is_permission_error(error: &CliError) -> bool {
+    matches!(error.api_error_code(), Some(ApiErrorCode::Denied | ApiErrorCode::Forbidden))
 }

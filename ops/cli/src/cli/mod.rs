@@ -38,7 +38,6 @@ mod mine;
 mod minion;
 mod pillar;
 mod plan;
-pub mod progress;
 pub(crate) mod run;
 mod schema;
 mod secret;
@@ -48,6 +47,7 @@ pub(crate) mod tally;
 pub(crate) mod target;
 mod token;
 mod top;
+mod waiting;
 mod watch;
 
 pub use global::GlobalOptions;

@@ -9,14 +9,14 @@ use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
+use saltern_wire::Map;
 use saltern_wire::api::changes::JobChanges;
-use saltern_wire::api::{JobView, MinionList, Presence, SubmitJobRequest, SubmittedJob};
+use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{APPLY_PLAN, ChangeCause, DEPLOY, PLAN, PlanId};
 use saltern_wire::target::Target;
-use saltern_wire::{JobId, Map};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -96,7 +96,8 @@ pub struct ApplyArguments {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 struct WaitOptions {
-    /// Stop waiting after this many seconds without a new return, unless a minion is still working
+    /// Stop waiting after this many seconds without a new return, unless a minion is still running
+    /// the job
     #[arg(
         short,
         long,
@@ -192,8 +193,7 @@ fn job_request(target: Target, function: &str, raw_arguments: Vec<String>) -> Su
     }
 }
 
-/// Waits until the job is done, or until the timeout passes while no connected minion is working on
-/// it.
+/// Waits until the job is done, or until no minion is worth waiting for any longer.
 ///
 /// Fails with `Interrupted` if a signal arrives.
 async fn wait_for_job(
@@ -201,50 +201,17 @@ async fn wait_for_job(
     waiting: WaitOptions,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(waiting.timeout));
+    let mut follow = JobFollower::new(&tally, Duration::from_secs(waiting.timeout));
     follow.show_progress();
 
     loop {
         match follow.next(&mut tally, session).await? {
             FollowEvent::Step(TallyUpdate::Done) => return Ok(()),
             FollowEvent::Step(_) | FollowEvent::Broken(_) => {}
-            FollowEvent::TimedOut if has_working_minion(tally.jid, session).await? => {
-                follow.restart_timeout()
-            }
             FollowEvent::TimedOut => return Ok(()),
             FollowEvent::Interrupted(code) => return Err(CliError::Interrupted(code)),
         }
     }
-}
-
-/// Returns whether a connected minion is running the job or is about to receive it.
-async fn has_working_minion(jid: JobId, session: &mut Session) -> Result<bool, CliError> {
-    let view: JobView = session.client.get(&format!("/v1/jobs/{jid}"), "after=0").await?.value;
-    let return_is_expected = |state| match state {
-        Progress::Held => view.summary.batch.is_none(),
-        Progress::Waiting | Progress::Accepted => true,
-        Progress::Returned
-        | Progress::Failed
-        | Progress::Interrupted
-        | Progress::Expired
-        | Progress::Unreachable
-        | Progress::Cancelled
-        | Progress::Skipped
-        | Progress::Killed
-        | Progress::Superseded => false,
-    };
-    let pending: BTreeSet<_> = view
-        .missing
-        .iter()
-        .filter(|missing| return_is_expected(missing.state))
-        .map(|missing| &missing.minion)
-        .collect();
-
-    let list: MinionList = session.client.get("/v1/minions", "").await?.value;
-    Ok(list
-        .minions
-        .iter()
-        .any(|minion| minion.presence == Presence::Connected && pending.contains(&minion.id)))
 }
 
 /// Fetches and prints the state changes that the job `id` made or would make, followed by a hint at

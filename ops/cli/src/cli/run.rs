@@ -4,7 +4,7 @@
 //! 1. `POST /v1/jobs` submits the job.
 //! 2. `GET /v1/jobs/{jid}/events` streams the returns as they arrive. If the stream breaks, the
 //!    command follows the same job on the next master. Each minion is still shown only once.
-//! 3. The wait ends when the job is done, or when nothing new arrives for `--timeout`.
+//! 3. The wait ends when the job is done, or when no minion is worth waiting for any longer.
 //! 4. `GET /v1/jobs/{jid}` gives the reasons why the remaining minions have not returned.
 
 use super::duration::parse as parse_duration;
@@ -61,8 +61,8 @@ pub struct RunArguments {
     /// Print the job id and exit without waiting for returns
     #[arg(long = "async")]
     no_wait: bool,
-    /// Stop waiting after this many seconds without a new return, unless a connected minion is
-    /// still running states
+    /// Stop waiting after this many seconds without a new return, unless a minion is still running
+    /// the job
     #[arg(
         short,
         long,
@@ -230,7 +230,7 @@ async fn follow_job(
     tally: &mut Tally,
     session: &mut Session,
 ) -> Result<WaitEnd, CliError> {
-    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(arguments.timeout));
+    let mut follow = JobFollower::new(tally, Duration::from_secs(arguments.timeout));
     if catalog::is_in_state_module(&arguments.function) {
         follow.show_progress();
     }

@@ -28,8 +28,6 @@ pub struct Tally {
     returns: BTreeMap<MinionId, ReturnView>,
     /// The reasons why minions have not returned, for those minions where a reason is known.
     missing: BTreeMap<MinionId, MissingMinion>,
-    /// The latest progress of the batch, if the job runs in batches.
-    batch: Option<BatchView>,
 }
 
 /// The effect that one job event had on a [`Tally`], the CLI's record of a job's returns.
@@ -58,14 +56,7 @@ impl Tally {
             .collect();
 
         let targeted = submitted.targeted.into_iter().chain(missing.keys().cloned()).collect();
-        Self {
-            jid: submitted.jid,
-            function,
-            targeted,
-            returns: BTreeMap::new(),
-            missing,
-            batch: None,
-        }
+        Self { jid: submitted.jid, function, targeted, returns: BTreeMap::new(), missing }
     }
 
     /// Records one job event and returns its effect on the tally.
@@ -78,18 +69,9 @@ impl Tally {
                 TallyUpdate::GivenUp(minion)
             }
             JobEvent::Missing(_) => TallyUpdate::Ignored,
-            JobEvent::Batch(batch) => {
-                self.batch = Some(batch);
-                TallyUpdate::Batch(batch)
-            }
+            JobEvent::Batch(batch) => TallyUpdate::Batch(batch),
             JobEvent::Done { .. } => TallyUpdate::Done,
         }
-    }
-
-    /// Returns whether this is a batched job that is not paused and still has minions waiting for
-    /// their turn, according to the latest batch event.
-    pub fn has_queued_minions(&self) -> bool {
-        self.batch.is_some_and(|batch| batch.held > 0 && !batch.status.paused)
     }
 
     /// Records the returns and missing minions in `view`, the job as fetched from a master. Returns

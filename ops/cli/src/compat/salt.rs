@@ -1,10 +1,10 @@
 //! `salt TARGET FUNCTION …`: the flags and messages of Salt's main program. [`super::form`] formats
 //! the returned values.
 //!
-//! A job is submitted and followed as in `saltern run`. The difference is that a minion that has
-//! not returned after `--timeout`, but may still be running the job, is waited for longer. Salt
-//! finds these minions with `saltutil.find_job`. Saltern reads the job's progress from the cluster
-//! and does not query the minions.
+//! A job is submitted and followed as in `saltern run`. A minion that has not returned after
+//! `--timeout`, but is still running the job, is waited for longer. Salt finds these minions with
+//! `saltutil.find_job`. Saltern reads the job's progress from the cluster and does not query the
+//! minions.
 
 use super::form::{Outputter, SaltFormat};
 use super::{CommonOptions, UnsupportedFlag};
@@ -332,7 +332,7 @@ async fn follow_job(
     session: &mut Session,
 ) -> Result<Option<u8>, CliError> {
     let renderer = arguments.renderer();
-    let mut follow = JobFollower::new(tally.jid, timeout);
+    let mut follow = JobFollower::new(tally, timeout);
 
     // Like Salt, announce each minion of a batch once, before its return.
     let mut announced = BTreeSet::new();
@@ -359,7 +359,7 @@ async fn follow_job(
                 show_return(&minion, arguments, tally, session)?;
             }
             FollowEvent::Step(TallyUpdate::Batch(progress)) => {
-                let started = newly_started_minions(&mut announced, tally, session).await?;
+                let started = newly_started_minions(&mut announced, tally, session).await;
                 if !started.is_empty() && !arguments.at_end {
                     session.screen.write_data(&renderer.format_batch_start(&started))?;
                 }
@@ -379,22 +379,11 @@ async fn follow_job(
             }
             FollowEvent::TimedOut => {
                 fetch_missed_returns(arguments, tally, session).await?;
-                if tally.is_settled() && !tally.missing().iter().any(is_running) {
-                    return Ok(None);
-                }
-                follow.restart_timeout();
+                return Ok(None);
             }
             FollowEvent::Interrupted(code) => return Ok(Some(code)),
         }
     }
-}
-
-/// Returns whether a minion that has not returned is still worth waiting for: it is online, and
-/// either runs the job or is queued for it in a batch. Salt finds this out with
-/// `saltutil.find_job`.
-fn is_running(missing: &MissingMinion) -> bool {
-    let offline = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
-    matches!(missing.state, Progress::Accepted | Progress::Held) && !offline
 }
 
 /// Fetches the job from a master, and records and prints the returns that the event stream did not
@@ -419,16 +408,21 @@ async fn newly_started_minions(
     announced: &mut BTreeSet<MinionId>,
     tally: &Tally,
     session: &mut Session,
-) -> Result<Vec<MinionId>, CliError> {
-    let mut started = lookup::fetch_job_outline(tally.jid, session).await?.missing;
+) -> Vec<MinionId> {
+    // The follower reports lost masters, and gives them time to come back.
+    let Ok(outline) = lookup::fetch_job_outline(tally.jid, session).await else {
+        return Vec::new();
+    };
+
+    let mut started = outline.missing;
     started.retain(|missing| {
         !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed)
     });
-    Ok(started
+    started
         .into_iter()
         .map(|missing| missing.minion)
         .filter(|minion| announced.insert(minion.clone()))
-        .collect())
+        .collect()
 }
 
 /// Prints the return of `minion` immediately, unless `--static` defers all output to the end.

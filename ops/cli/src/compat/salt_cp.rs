@@ -289,7 +289,7 @@ async fn send_chunk(
 
     let response = session.client.post("/v1/jobs", &submit).await?;
     let mut tally = Tally::new(submit.function, session.unwrap_response(response)?);
-    let mut follow = JobFollower::new(tally.jid, Duration::from_secs(timeout_s));
+    let mut follow = JobFollower::new(&tally, Duration::from_secs(timeout_s));
     loop {
         match follow.next(&mut tally, session).await? {
             FollowEvent::Step(TallyUpdate::Done) | FollowEvent::TimedOut => break,

@@ -3,7 +3,11 @@
 
 use crate::fake_master::{FakeMaster, RecordedRequest, Reply, StreamEnding, error_reply, ok_reply};
 use crate::shell::{CliOutput, saltern};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// The jid that the fake master gives to every job.
 pub const JID: &str = "20261123000638296430";
@@ -270,4 +274,77 @@ async fn expired_job_does_not_suggest_a_later_lookup() {
         "an expired job needs no lookup hint: {}",
         output.err
     );
+}
+
+/// Runs `salt <arguments>` against `master`, and returns the exit code and standard error.
+async fn salt(master: &FakeMaster, arguments: &[&str]) -> (Option<i32>, String) {
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
+    command.arg0("salt").args(arguments).env_clear().kill_on_drop(true);
+    command.env("SALTERN_SERVER", format!("unix://{}", master.path.display()));
+    let output = tokio::time::timeout(Duration::from_secs(120), command.output()).await;
+    let output = output.expect("the command ends").expect("the command starts");
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// Starts a fake master that reports `web-b` as `statuses`, one for each lookup of the job. After
+/// that, both minions have returned.
+fn master_reporting(dir: &std::path::Path, name: &str, statuses: Vec<Value>) -> FakeMaster {
+    let statuses = Arc::new(Mutex::new(VecDeque::from(statuses)));
+    let remaining = statuses.clone();
+
+    // The stream ends each time, so the command keeps opening it again.
+    let stream = move || {
+        let events = if remaining.lock().is_empty() { both_minions_succeed() } else { Vec::new() };
+        Reply::Events(events, StreamEnding::End)
+    };
+    let lookup =
+        move || job_lookup_reply(json!({}), statuses.lock().pop_front().into_iter().collect());
+    FakeMaster::start(dir, name, job_handler(&["web-a", "web-b"], stream, lookup))
+}
+
+/// The minion is away at the very moment at which the timeout ends for the first time.
+#[tokio::test]
+async fn commands_wait_through_a_restart_of_the_minion_and_through_a_reboot() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let status = |presence: &str, reboot_remaining_ms: Option<u64>| {
+        json!({
+            "minion": "web-b", "state": "accepted", "reason": "any words", "presence": presence,
+            "reboot_remaining_ms": reboot_remaining_ms,
+        })
+    };
+    let statuses = vec![
+        status("disconnected", None),
+        status("disconnected", Some(600_000)),
+        status("unknown", None),
+        status("unknown", None),
+    ];
+    let expected = "web-b: disconnected while running the job; waiting up to 2 s for it to \
+                    reconnect\nweb-b: rebooting; waiting up to 10 min for the run to continue\n";
+
+    let first = master_reporting(dir.path(), "m1", statuses.clone());
+    let second = master_reporting(dir.path(), "m2", statuses);
+    let server = second.server_option();
+    let arguments = [server.as_str(), "run", "-t", "2", "*", "cmd.run", "upgrade"];
+    let ((code, messages), output) =
+        tokio::join!(salt(&first, &["-t", "2", "*", "cmd.run", "upgrade"]), saltern(&arguments));
+
+    assert_eq!((code, messages.as_str()), (Some(0), expected));
+    assert_eq!((output.code, output.err.as_str()), (0, expected));
+}
+
+#[tokio::test]
+async fn a_batch_whose_masters_are_lost_says_so_and_ends() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let batch = json!({
+        "event": "batch", "size": "1", "turn_ms": 60_000, "slots": 1, "held": 1, "running": 1,
+        "cooling_down": 0,
+    });
+    let stream = move || Reply::Events(vec![batch.clone()], StreamEnding::Silence);
+    let handler = job_handler(&["web-a", "web-b"], stream, || Reply::Hangup);
+    let master = FakeMaster::start(dir.path(), "m1", handler);
+
+    let (code, messages) = salt(&master, &["-b", "1", "-t", "1", "*", "test.ping"]).await;
+    assert_eq!(code, Some(69), "{messages}");
+    assert_eq!(messages.matches("No master with a quorum responds").count(), 1, "{messages}");
+    assert!(messages.contains(&format!("salt-run jobs.lookup_jid {JID}")), "{messages}");
 }

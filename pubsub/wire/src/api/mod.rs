@@ -302,12 +302,23 @@ pub struct MissingMinion {
     /// the minion is known to be running the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub activity: Option<String>,
+    /// The time that the minion has left to come back from a reboot that this job requested, in
+    /// milliseconds. Absent unless the job is rebooting the minion's host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot_remaining_ms: Option<u64>,
 }
 
 impl MissingMinion {
     /// Creates the entry for a minion whose presence and activity are not known.
     pub fn new(minion: MinionId, state: Progress, reason: impl Into<String>) -> Self {
-        Self { minion, state, reason: reason.into(), presence: None, activity: None }
+        Self {
+            minion,
+            state,
+            reason: reason.into(),
+            presence: None,
+            activity: None,
+            reboot_remaining_ms: None,
+        }
     }
 
     /// Creates the entry for an id that a job's target listed, but that did not belong to an
