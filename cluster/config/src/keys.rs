@@ -429,32 +429,131 @@ saltern_config_loader::keys! {
             /// The time limit for rendering the pillar templates of one minion, in seconds.
             #[key(Integer, default = "60")]
             pillar_timeout_seconds: NonZeroU32,
+        }
+
+        section "Rendering states and pillar" {
+            /// The path of the top file in each environment, for states and for pillar. This is a
+            /// cluster setting.
+            #[key(Text, default = "top.sls", example = "site/top.sls", change = ClusterSetting)]
+            state_top: String,
+
+            /// The only environment whose top file a highstate without `saltenv` reads. This is a
+            /// cluster setting.
+            #[key(
+                Text,
+                unset = "The top files of all environments are read.",
+                example = "base",
+                change = ClusterSetting
+            )]
+            state_top_saltenv: String,
+
+            /// How the top files of states are combined. With `merge`, the top file of `base` may
+            /// define any environment, and each other top file only its own, if `base` does not.
+            /// With `same`, each top file defines only its own environment. With `merge_all`, all
+            /// sections of all top files count. This is a cluster setting.
+            #[key(Text, default = "merge", example = "same", change = ClusterSetting)]
+            top_file_merging_strategy: String,
+
+            /// The environment whose top file defines the environments that have none, if
+            /// `top_file_merging_strategy` is `same`. This is a cluster setting.
+            #[key(Text, default = "base", change = ClusterSetting)]
+            default_top: String,
+
+            /// The environments whose top files of states are read, in this order. An empty list
+            /// means all of them. The pillar of these environments is merged in this order, before
+            /// that of the others. This is a cluster setting.
+            #[key(List, default = "[]", example = "[base, qa, prod]", change = ClusterSetting)]
+            env_order: Vec<String>,
+
+            /// The renderers for a state or pillar file that names none in its first line. This is
+            /// a cluster setting.
+            #[key(
+                Text,
+                default = "jinja|yaml",
+                example = "jinja|yaml|gpg",
+                change = ClusterSetting
+            )]
+            renderer: String,
+
+            /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the
+            /// templates of managed files. This is a cluster setting.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{trim_blocks: true}",
+                change = ClusterSetting
+            )]
+            jinja_env: Map,
+
+            /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other
+            /// than top files. This is a cluster setting.
+            #[key(
+                Mapping,
+                default = "{}",
+                example = "{trim_blocks: true, lstrip_blocks: true}",
+                change = ClusterSetting
+            )]
+            jinja_sls_env: Map,
+
+            /// Whether `trim_blocks` is on in both `jinja_env` and `jinja_sls_env`. This is a
+            /// cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            jinja_trim_blocks: bool,
+
+            /// Whether `lstrip_blocks` is on in both `jinja_env` and `jinja_sls_env`. This is a
+            /// cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            jinja_lstrip_blocks: bool,
+
+            /// Whether states without requisites or `order` run in the order in which they are
+            /// written. Otherwise they run in the order of their module, name and function. This is
+            /// a cluster setting.
+            #[key(Boolean, default = "true", change = ClusterSetting)]
+            state_auto_order: bool,
+
+            /// Whether state runs stop at the first state that fails, on every minion. The argument
+            /// `failhard` of a run overrides it. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            failhard: bool,
+
+            /// Whether every minion combines consecutive `pkg.installed` states into one call of
+            /// the package manager. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            state_aggregate: bool,
+
+            /// The pillar environment of the minions and jobs that name none. It does not apply if
+            /// `pillarenv_from_saltenv` is on. This is a cluster setting.
+            #[key(
+                Text,
+                unset = "The pillar of all environments is merged.",
+                example = "prod",
+                change = ClusterSetting
+            )]
+            pillarenv: String,
+
+            /// Whether a run that has a `saltenv` and no `pillarenv` gets the pillar environment of
+            /// the same name. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
+            pillarenv_from_saltenv: bool,
 
             /// How data from several pillar files and sources is merged: `smart`, `recurse`,
-            /// `overwrite` or `none`, as in Salt.
-            #[key(Text, default = "smart")]
+            /// `overwrite` or `none`, as in Salt. This is a cluster setting.
+            #[key(Text, default = "smart", change = ClusterSetting)]
             pillar_source_merging_strategy: String,
 
             /// Whether lists are joined when pillar data is merged. Otherwise the later list
-            /// replaces the earlier one.
-            #[key(Boolean, default = "false")]
+            /// replaces the earlier one. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
             pillar_merge_lists: bool,
 
             /// Whether the values of an included pillar file override those of the file that
-            /// includes it.
-            #[key(Boolean, default = "false")]
+            /// includes it. This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
             pillar_includes_override_sls: bool,
 
-            /// The renderers for a pillar file that names none in its first line.
-            #[key(Text, default = "jinja|yaml", example = "jinja|yaml|gpg")]
-            renderer: String,
-
-            /// Jinja options for pillar files: `trim_blocks` and `lstrip_blocks`.
-            #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
-            jinja_sls_env: Map,
-
             /// Whether pillar templates may print undefined variables. Otherwise rendering fails.
-            #[key(Boolean, default = "false")]
+            /// This is a cluster setting.
+            #[key(Boolean, default = "false", change = ClusterSetting)]
             allow_undefined: bool,
         }
 
@@ -512,6 +611,25 @@ impl MasterKeys {
             ("nodegroups", json!(self.nodegroups)),
             ("preferred_region", json!(self.preferred_region.as_ref().map(|name| &name.0))),
             ("profile", json!(self.profile)),
+            ("state_top", json!(self.state_top)),
+            ("state_top_saltenv", json!(self.state_top_saltenv)),
+            ("top_file_merging_strategy", json!(self.top_file_merging_strategy)),
+            ("default_top", json!(self.default_top)),
+            ("env_order", json!(self.env_order)),
+            ("renderer", json!(self.renderer)),
+            ("jinja_env", json!(self.jinja_env)),
+            ("jinja_sls_env", json!(self.jinja_sls_env)),
+            ("jinja_trim_blocks", json!(self.jinja_trim_blocks)),
+            ("jinja_lstrip_blocks", json!(self.jinja_lstrip_blocks)),
+            ("state_auto_order", json!(self.state_auto_order)),
+            ("failhard", json!(self.failhard)),
+            ("state_aggregate", json!(self.state_aggregate)),
+            ("pillarenv", json!(self.pillarenv)),
+            ("pillarenv_from_saltenv", json!(self.pillarenv_from_saltenv)),
+            ("pillar_source_merging_strategy", json!(self.pillar_source_merging_strategy)),
+            ("pillar_merge_lists", json!(self.pillar_merge_lists)),
+            ("pillar_includes_override_sls", json!(self.pillar_includes_override_sls)),
+            ("allow_undefined", json!(self.allow_undefined)),
         ];
 
         let set_keys = keys.into_iter().filter(|(_, value)| !value.is_null());

@@ -8,8 +8,6 @@ use std::path::PathBuf;
 /// The settings with which this master renders pillar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct PillarConfig {
-    /// The options for merging and Jinja, as templates see them in `opts`.
-    pub options: Map,
     /// The `ext_pillar` sources, in the order in which they are merged.
     pub external: Vec<ExtPillar>,
     /// Whether external sources are read before the pillar tree (`ext_pillar_first`). Templates

@@ -80,7 +80,7 @@ impl RenderError {
     pub(crate) fn of_template(error: &saltern_sls::Error, secrets: &Secrets) -> Self {
         let is_public = quotes_no_values(error.kind);
         let place = (!error.location.file.is_empty())
-            .then(|| sanitize_message(&error.location.to_string(), secrets));
+            .then(|| sanitize_message(&error.location.qualified(), secrets));
         Self::Broken { cause: sanitize_message(&error.to_string(), secrets), place, is_public }
     }
 

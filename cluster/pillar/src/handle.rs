@@ -98,13 +98,13 @@ impl Pillars {
         self.master.config.digest()
     }
 
-    /// Returns a digest of the current pillar revisions and node groups, without rendering
+    /// Returns a digest of the current pillar revisions, node groups and options, without rendering
     /// anything. Returns `None` if there are neither pillar files nor external sources, so that
     /// every pillar is empty.
     pub fn version(&self) -> Option<PillarVersion> {
         let revisions = self.master.tables().revisions();
         let has_pillar = !revisions.pillar.is_empty() || !self.master.config.external.is_empty();
-        let inputs = (&revisions.pillar, &revisions.nodegroups);
+        let inputs = (&revisions.pillar, &revisions.nodegroups, &revisions.options);
         has_pillar.then(|| PillarVersion::of(&serde_json::to_vec(&inputs).unwrap_or_default()))
     }
 

@@ -60,6 +60,8 @@ pub(crate) struct RenderInputs {
     pub unmerged: Vec<String>,
     /// The cluster's current node groups. A minion's request cannot choose older ones.
     pub nodegroups: NodeGroups,
+    /// The cluster's options for rendering that differ from their defaults.
+    pub options: Map,
 }
 
 /// The master's side of one pillar rendering. It serves the files and functions that templates
@@ -127,7 +129,7 @@ impl RenderHost {
     /// Returns the `opts` that templates see: the configured options plus those of this rendering.
     fn options(&self) -> Map {
         let Self { master, inputs, .. } = self;
-        let mut options = master.config.options.clone();
+        let mut options = inputs.options.clone();
         options.insert("id".into(), inputs.minion.as_str().into());
         options.insert("pillarenv".into(), inputs.environment.clone().into());
         options.insert("nodegroups".into(), inputs.nodegroups.definitions().clone().into());

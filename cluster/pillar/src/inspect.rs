@@ -16,11 +16,11 @@ use saltern_consensus::admission::workers::FairWorkers;
 use saltern_consensus::mesh::message::{Channel, Request, Response};
 use saltern_consensus::pki::secrets::DataKeys;
 use saltern_sls::data::{lookup_path, to_json, unpack, unpack_to_json};
-use saltern_sls::top::TOP_FILE;
 use saltern_sls::{BASE, Tree};
 use saltern_wire::access::ReadScope;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::files::{Environment, ObjectId};
+use saltern_wire::master_options::top_file_path;
 use saltern_wire::pillar::{Pillar, PillarReport, PillarView};
 use saltern_wire::target::{Budget, Matcher};
 use saltern_wire::{MinionId, Value, decode};
@@ -199,14 +199,16 @@ impl Pillars {
         let master = self.master.clone();
         let revisions = revisions.clone();
         let find_ignored = move || {
+            let state_top = master.tables().settings().state_top;
+            let top_file = top_file_path(Some(&state_top));
             let snapshot = master.snapshot(&revisions).ok()?;
             environments.retain(|environment| {
-                matches!(snapshot.file_id(environment, TOP_FILE), Ok(Some(_)))
+                matches!(snapshot.file_id(environment, top_file), Ok(Some(_)))
             });
 
             // A section of the top file begins with an unindented `<environment>:`.
             let base_top =
-                String::from_utf8(snapshot.read(BASE, TOP_FILE).ok()?.unwrap_or_default()).ok()?;
+                String::from_utf8(snapshot.read(BASE, top_file).ok()?.unwrap_or_default()).ok()?;
             environments.retain(|environment| {
                 !base_top.lines().any(|line| line.starts_with(&format!("{environment}:")))
             });

@@ -49,6 +49,8 @@ pub(crate) struct RenderRequest {
     /// The grains to render with. `None` uses the grains that the minion has when the rendering
     /// begins.
     pub grains: Option<Map>,
+    /// The cluster's options that a job has pinned. `None` uses the current ones.
+    pub options: Option<Map>,
 }
 
 impl RenderRequest {
@@ -61,6 +63,7 @@ impl RenderRequest {
             is_admin_environment: false,
             job_pillar: Map::new(),
             grains: None,
+            options: None,
         }
     }
 
@@ -101,11 +104,19 @@ impl Rendering {
         let RenderRequest {
             minion,
             revisions,
-            environment,
-            is_admin_environment,
+            mut environment,
+            mut is_admin_environment,
             job_pillar,
             grains,
+            options,
         } = request;
+
+        // The setting `pillarenv` is the default environment, which an admin has chosen.
+        let options = options.unwrap_or_else(|| master.tables().master_options());
+        if environment.is_none() && !options.contains_key("pillarenv_from_saltenv") {
+            environment = options.get("pillarenv").and_then(Json::as_str).map(str::to_owned);
+            is_admin_environment = true;
+        }
 
         // Use the grains of the request, or else the stored ones. Labels are assigned to a minion
         // on the masters.
@@ -140,6 +151,7 @@ impl Rendering {
             job_pillar,
             unmerged,
             nodegroups: master.tables().nodegroups(),
+            options,
         };
 
         let snapshot = master.snapshot(&revisions)?;
@@ -428,7 +440,7 @@ impl PillarBuilder<'_> {
 
     /// Merges `over` into `under` with the configured strategy, and returns the packed result.
     fn merged(&self, under: &Value, over: &Value) -> Result<Json, RenderError> {
-        let options = from_json(&self.rendering.host.master.config.options.clone().into(), false);
+        let options = from_json(&self.rendering.host.inputs.options.clone().into(), false);
         pillar::merge(&options, under, over)
             .map(|()| pack(under))
             .map_err(|error| RenderError::public_error(error.to_string()))

@@ -79,12 +79,13 @@ impl Pillars {
         ordinal: Ordinal,
         request: PillarRequest,
     ) -> Result<PillarPart, RenderError> {
-        let PillarRequest { job, environment, asked: request_id, offset, controls_only } = request;
+        let PillarRequest { job, environment, saltenv, asked: request_id, offset, controls_only } =
+            request;
         let job = match job {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
         };
-        let render_request = self.build_request(minion, job.as_ref(), environment).await?;
+        let render_request = self.build_request(minion, job.as_ref(), environment, saltenv).await?;
         if controls_only && self.version().is_none() {
             return Ok(controls_part(b"{}", offset));
         }
@@ -110,6 +111,7 @@ impl Pillars {
         minion: &MinionId,
         job: Option<&Job>,
         environment: Option<Environment>,
+        saltenv: Option<Environment>,
     ) -> Result<RenderRequest, RenderError> {
         // A job may pin the revisions. Otherwise catch up with the log, to use the current ones.
         let job_revisions = job.and_then(|job| job.revisions.as_ref());
@@ -125,10 +127,17 @@ impl Pillars {
             None => self.current_revisions().await?,
         };
 
+        let options = job_revisions
+            .map_or_else(|| self.master.tables().master_options(), |job| job.options.clone());
+        let follows_saltenv = options.contains_key("pillarenv_from_saltenv");
+        let environment =
+            environment.or(saltenv.filter(|_| follows_saltenv)).map(|name| name.to_string());
+
         // The `pillarenv` counts as an admin's choice only if an admin's job names the same one.
-        let environment = environment.map(|name| name.to_string());
         let admin_job = job.filter(|job| job.by_admin);
-        let admins_environment = admin_job.and_then(|job| job.keywords.get("pillarenv")?.as_str());
+        let admins_choice = |name: &str| admin_job.and_then(|job| job.keywords.get(name)?.as_str());
+        let admins_environment =
+            admins_choice("pillarenv").or(admins_choice("saltenv").filter(|_| follows_saltenv));
         let is_admin_environment = admins_environment == environment.as_deref();
 
         // Only an admin's job may pass `pillar=`, unless the configuration trusts all jobs.
@@ -143,6 +152,7 @@ impl Pillars {
             is_admin_environment,
             job_pillar,
             grains,
+            options: Some(options),
         })
     }
 
@@ -158,11 +168,12 @@ impl Pillars {
         request: RenderRequest,
         request_id: u64,
     ) -> Result<Arc<EncodedPillar>, RenderError> {
-        // The current grains are safe if the job uses the current pillar tree.
+        // The current grains are safe if the job uses the current pillar tree and options.
         let tables = self.master.tables();
-        let current = tables.revisions().pillar;
-        let Some(job) = job.filter(|job| job.revisions.is_some() && request.revisions != current)
-        else {
+        let current = tables.revisions();
+        let is_current = request.revisions == current.pillar
+            && request.options.as_ref() == Some(&current.options);
+        let Some(job) = job.filter(|job| job.revisions.is_some() && !is_current) else {
             return self.get_or_render(request, request_id).await;
         };
 
@@ -177,8 +188,11 @@ impl Pillars {
         // A job that sets a grain expects it to take effect. That is safe if no file that this
         // pillar reads has changed. In that case, the cached rendering of the current tree is also
         // valid for the job's revisions.
-        let at_current =
-            RenderRequest { revisions: self.require(current).await?, ..request.clone() };
+        let at_current = RenderRequest {
+            revisions: self.require(current.pillar).await?,
+            options: Some(current.options),
+            ..request.clone()
+        };
         match self.get_or_render(at_current, request_id).await {
             Ok(newest) => {
                 let cached = self.look_up(request.clone(), request_id).await?;

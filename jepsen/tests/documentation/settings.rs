@@ -49,6 +49,7 @@ fn type_and_range(name: &str, property: &Value, root: &Value) -> String {
     match property["type"].as_str() {
         Some("boolean") => "`true` or `false`".into(),
         Some("string") => "string".into(),
+        Some("array") => "list".into(),
         Some("object") => "mapping".into(),
         _ => panic!("the reference cannot describe the type {property}"),
     }

@@ -121,7 +121,7 @@ impl CustomModules {
             // Modules define `list` as `list_`, to avoid Python's built-in name.
             let name =
                 format!("{}.{}", virtual_name.unwrap_or(stem), function.trim_end_matches('_'));
-            table.insert(name, SourceLocation { file: path.into(), line });
+            table.insert(name, SourceLocation::new(path.into(), line));
         }
 
         Ok(())
@@ -134,6 +134,6 @@ impl CustomModules {
             .files
             .iter()
             .find(|(_, path)| path.starts_with("_grains/") && path.ends_with(".py"))?;
-        Some(SourceLocation { file: file.clone(), line: 1 })
+        Some(SourceLocation::new(file.clone(), 1))
     }
 }

@@ -2,6 +2,7 @@
 //! location in the source.
 
 use std::fmt;
+use std::sync::Arc;
 
 /// The text that follows the name of a feature that only stock Salt has.
 pub const USE_BRIDGE: &str = "is not built in; set `salt_bridge: true` to run it with stock Salt";
@@ -9,6 +10,8 @@ pub const USE_BRIDGE: &str = "is not built in; set `salt_bridge: true` to run it
 /// A location in an SLS tree: a file and a line in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceLocation {
+    /// The environment of the file. `None` if it is unknown, or if the tree has only `base`.
+    pub environment: Option<Arc<String>>,
     /// The file's path within the tree. Empty if the source text was passed as an argument.
     pub file: String,
     /// The line number, counted from 1.
@@ -70,6 +73,20 @@ pub enum Feature {
 }
 
 impl SourceLocation {
+    /// Creates a location that names no environment.
+    pub fn new(file: String, line: usize) -> Self {
+        Self { environment: None, file, line }
+    }
+
+    /// Returns the location as errors show it: `file:line`, or `environment:file:line` if it names
+    /// an environment.
+    pub fn qualified(&self) -> String {
+        match &self.environment {
+            Some(environment) => format!("{environment}:{self}"),
+            None => self.to_string(),
+        }
+    }
+
     /// Creates an error of the kind [`ErrorKind::Other`] at this location.
     pub fn error(&self, message: impl Into<String>) -> Error {
         Error::other(message.into()).at(self)
@@ -111,6 +128,16 @@ impl Error {
         Self { location: location.clone(), ..self }
     }
 
+    /// Sets the environment of the error's locations that name none yet.
+    pub(crate) fn in_environment(mut self, environment: Option<Arc<String>>) -> Self {
+        for location in self.via.iter_mut().chain([&mut self.location]) {
+            if location.environment.is_none() && !location.file.is_empty() {
+                location.environment.clone_from(&environment);
+            }
+        }
+        self
+    }
+
     /// Returns whether enabling the bridge to stock Salt would fix the error.
     pub fn needs_bridge(&self) -> bool {
         matches!(self.kind, ErrorKind::NeedsBridge(_))
@@ -126,7 +153,7 @@ impl Error {
     pub(crate) fn with_context(&self, context: &str) -> Self {
         let mut prefix = context.to_owned();
         if !self.location.file.is_empty() {
-            prefix += &format!("{}: ", self.location);
+            prefix += &format!("{}: ", self.location.qualified());
         }
 
         // A template can compute the prefix, which therefore may contain any value.
@@ -174,13 +201,13 @@ impl fmt::Display for SourceLocation {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.location.file.is_empty() {
-            write!(f, "{}: ", self.location)?;
+            write!(f, "{}: ", self.location.qualified())?;
         }
 
         f.write_str(&self.message)?;
         self.via
             .iter()
             .filter(|location| !location.file.is_empty())
-            .try_for_each(|location| write!(f, " (from {location})"))
+            .try_for_each(|location| write!(f, " (from {})", location.qualified()))
     }
 }

@@ -12,7 +12,7 @@
 use crate::data::{Value, items, pairs, python_str};
 use crate::error::{Error, SourceLocation};
 use crate::jinja::{PGP_BEGIN, Renderer, include_lines};
-use crate::top::{self, TOP_FILE};
+use crate::top;
 use saltern_wire::pillar::LABELS_GRAIN;
 use saltern_wire::target::Budget;
 use std::fmt;
@@ -46,11 +46,12 @@ impl fmt::Display for Exposure {
 /// Fails if the SLS files of an environment cannot be listed. Files that cannot be read, and top
 /// files that do not render, are skipped.
 pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
+    let top_file = top::path(renderer);
     let mut exposures = Vec::new();
     for environment in renderer.tree().environments() {
         // Check the targets of the top file. A broken top file is skipped, so that it does not hide
         // the exposures of other environments.
-        for document in top::render_top_files(renderer, &environment, TOP_FILE).unwrap_or_default()
+        for document in top::render_top_files(renderer, &environment, &top_file).unwrap_or_default()
         {
             for (name, targets) in pairs(&document.data) {
                 find_in_targets(
@@ -73,7 +74,7 @@ pub fn find_exposures(renderer: &Renderer) -> Result<Vec<Exposure>, Error> {
             // files, only the lines that list includes count. The last argument of
             // `find_in_template` tells the report what the grain selects.
             match file {
-                Ok(Some((path, source))) if path == TOP_FILE => {
+                Ok(Some((path, source))) if path == top_file => {
                     exposures.extend(find_in_template(renderer, &path, &source, "which SLS"))
                 }
                 Ok(Some((path, source))) if source.contains(PGP_BEGIN) => {
@@ -157,11 +158,7 @@ fn find_in_template(renderer: &Renderer, path: &str, source: &str, sls: &str) ->
             .or_else(|| text.contains("pillarenv").then(|| "opts.pillarenv".into()))
             .or_else(|| forgeable_ifelse_target(renderer, text))
             .or_else(|| forgeable_match_call(renderer, text))?;
-        Some(Exposure {
-            location: SourceLocation { file: path.into(), line },
-            target,
-            sls: sls.into(),
-        })
+        Some(Exposure { location: SourceLocation::new(path.into(), line), target, sls: sls.into() })
     };
     tag_lines.filter_map(exposure).collect()
 }

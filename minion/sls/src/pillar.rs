@@ -138,6 +138,11 @@ pub fn gather(renderer: &Renderer, only: Option<&str>) -> Result<MergedPillar, E
         environment.sort_by_key(|selection| selection.order);
     }
 
+    // The environments in `env_order` come first.
+    let order = top::environment_order(renderer);
+    selected
+        .sort_by_key(|selection| order.get_index_of(&selection.environment).unwrap_or(usize::MAX));
+
     // Merge each selected SLS once, even if several targets list it.
     for selection in selected {
         if seen.insert((selection.environment.clone(), selection.sls.clone())) {

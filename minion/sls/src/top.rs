@@ -1,14 +1,14 @@
 //! Evaluates top files, which assign the SLS files of each environment to minions.
 //!
-//! The top files of several environments are merged by Salt's default strategy. The top file of
-//! `base` may define targets for any environment. Another top file may define targets only for its
-//! own environment, and only if the top file of `base` defined none for it.
+//! The option `top_file_merging_strategy` decides how the top files of states are combined (see
+//! `Strategy`). The top files of pillar are always combined by the default strategy.
 
 use crate::data::{Value, ValueKind, get, items, pairs, python_str};
 use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::jinja::{Document, Renderer};
 use crate::tree::BASE;
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
+use saltern_wire::master_options::top_file_path;
 
 /// The default file name of the top file.
 pub const TOP_FILE: &str = "top.sls";
@@ -42,22 +42,93 @@ pub struct SlsSelection {
 /// location and its entries (SLS names and options).
 type Targets = IndexMap<String, (SourceLocation, Vec<Value>)>;
 
+/// The rule by which the top files of several environments are combined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Strategy<'a> {
+    /// The top file of `base` may define any environment. Another top file may define only its own
+    /// environment, and only if the top file of `base` does not.
+    Merge,
+    /// Every top file may define any environment. The lists of equal targets are joined.
+    MergeAll,
+    /// A top file defines only its own environment. The top file of `default_top` also defines the
+    /// environments that have none.
+    Same { default_top: &'a str },
+}
+
+/// Returns the path of the top file in each environment, which the option `state_top` gives.
+pub fn path(renderer: &Renderer) -> String {
+    top_file_path(renderer.option("state_top").as_str()).into()
+}
+
 /// Returns the SLS files that the top files at `path` assign to the renderer's minion, in the
 /// environment `only` or else in all environments.
 ///
 /// Fails if a top file cannot be read or rendered, has the wrong structure, or contains an invalid
-/// target.
+/// target. Also fails if the option `state_top_saltenv` names an unknown environment.
 pub fn select(
     renderer: &Renderer,
     path: &str,
     only: Option<&str>,
 ) -> Result<Vec<SlsSelection>, Error> {
-    let environments =
-        only.map_or_else(|| renderer.tree().environments(), |only| vec![only.into()]);
-    let merged = merge_tops(environments, only.is_none(), |environment| {
-        render_top_files(renderer, environment, path)
-    })?;
-    match_targets(renderer, merged)
+    let default_top = renderer.option("default_top");
+    let strategy = match renderer.option("top_file_merging_strategy").as_str() {
+        Some("merge_all") => Strategy::MergeAll,
+        Some("same") => Strategy::Same { default_top: default_top.as_str().unwrap_or(BASE) },
+        Some(_) | None => Strategy::Merge,
+    };
+
+    let environments = match only {
+        Some(only) => vec![only.into()],
+        None => top_environments(renderer)?,
+    };
+    let reads_several = environments.len() > 1;
+    let documents_of = |environment: &str| render_top_files(renderer, environment, path);
+    let selected = merge_tops(environments, strategy, only, documents_of)
+        .and_then(|merged| match_targets(renderer, merged));
+
+    // The operator may not know that a branch takes part in every highstate.
+    selected.map_err(|mut error| {
+        let outermost = error.via.last().unwrap_or(&error.location);
+        if reads_several && outermost.environment.as_ref().is_some_and(|name| name.as_str() != BASE)
+        {
+            error.message += "; a highstate reads the top file of every environment, so fix this \
+                              one, pass saltenv=base, or set `state_top_saltenv: base`";
+        }
+        error
+    })
+}
+
+/// Returns the environments whose top files a highstate without `saltenv` reads, in order.
+///
+/// Fails if the option `state_top_saltenv` names an unknown environment.
+fn top_environments(renderer: &Renderer) -> Result<Vec<String>, Error> {
+    let mut known = renderer.tree().environments();
+    let chosen = renderer.option("state_top_saltenv");
+    if let Some(chosen) = chosen.as_str().filter(|name| !name.is_empty()) {
+        if chosen != BASE && !known.iter().any(|name| name == chosen) {
+            return Err(Error::other(format!(
+                "state_top_saltenv names the environment '{chosen}', which does not exist; \
+                 publish its files, or change the setting"
+            )));
+        }
+        return Ok(vec![chosen.into()]);
+    }
+
+    let order = environment_order(renderer);
+    if order.is_empty() {
+        known.sort_by_key(|name| name != BASE);
+        return Ok(known);
+    }
+    Ok(order.into_iter().filter(|name| known.contains(name)).collect())
+}
+
+/// Returns the environments that the option `env_order` lists, without duplicates.
+pub(crate) fn environment_order(renderer: &Renderer) -> IndexSet<String> {
+    let order = renderer.option("env_order");
+    if !order.is_true() {
+        return IndexSet::new();
+    }
+    items(&order).iter().map(python_str).collect()
 }
 
 /// Returns the pillar files that the pillar's top files assign to the renderer's minion, in the
@@ -70,7 +141,7 @@ pub(crate) fn select_pillar(
     only: Option<&str>,
 ) -> Result<Vec<SlsSelection>, Error> {
     let checked_documents = |environment: &str| -> Result<Vec<Document>, Error> {
-        let documents = render_top_files(renderer, environment, TOP_FILE)?;
+        let documents = render_top_files(renderer, environment, &path(renderer))?;
         documents.iter().try_for_each(Document::check_targets)?;
         Ok(documents)
     };
@@ -80,8 +151,7 @@ pub(crate) fn select_pillar(
     if let Some(only) = only
         && !renderer.option(PILLARENV_NARROWS).is_true()
     {
-        let base_defines_others = false;
-        let merged = merge_tops(vec![only.into()], base_defines_others, checked_documents)?;
+        let merged = merge_tops(vec![only.into()], Strategy::Merge, Some(only), checked_documents)?;
         return match_targets(renderer, merged);
     }
 
@@ -92,8 +162,14 @@ pub(crate) fn select_pillar(
     let mut environments = renderer.tree().environments();
     environments
         .retain(|name| is_merged(name) && only.is_none_or(|only| name == only || name == BASE));
-    let base_defines_others = true;
-    let mut merged = merge_tops(environments, base_defines_others, checked_documents)?;
+
+    // The pillar merging strategy `none` reads only the top file of the run's own environment.
+    if only.is_none() && renderer.option("pillar_source_merging_strategy").as_str() == Some("none")
+    {
+        let saltenv = renderer.option("saltenv");
+        environments.retain(|name| name == saltenv.as_str().unwrap_or(BASE));
+    }
+    let mut merged = merge_tops(environments, Strategy::Merge, None, checked_documents)?;
 
     if let Some(only) = only {
         merged.retain(|name, _| name == only);
@@ -111,32 +187,47 @@ pub(crate) fn select_pillar(
     match_targets(renderer, merged)
 }
 
-/// Merges the top files of `environments`, and returns the targets of each environment.
-/// `documents_of` renders one environment's top file and its includes.
-///
-/// If `base_defines_others` is set, the top file of `base` may define targets for other
-/// environments, whose own top files are then skipped.
+/// Combines the top files of `environments` by `strategy`, and returns the targets of the
+/// environment `only`, or else of each environment. `documents_of` renders one environment's top
+/// file and its includes.
 fn merge_tops(
     mut environments: Vec<String>,
-    base_defines_others: bool,
+    strategy: Strategy<'_>,
+    only: Option<&str>,
     documents_of: impl Fn(&str) -> Result<Vec<Document>, Error>,
 ) -> Result<IndexMap<String, Targets>, Error> {
-    // Read `base` first. Skip the top file of an environment that already has targets.
-    environments.sort_by_key(|environment| environment != BASE);
+    if strategy == Strategy::Merge {
+        environments.sort_by_key(|environment| environment != BASE);
+    }
+
     let mut merged: IndexMap<String, Targets> = IndexMap::new();
-    for top_environment in environments {
-        if merged.contains_key(&top_environment) {
+    for top_environment in &environments {
+        // A top file that cannot contribute is not rendered, so it cannot fail either.
+        if strategy == Strategy::Merge && merged.contains_key(top_environment) {
             continue;
         }
 
-        for document in documents_of(&top_environment)? {
-            // Each top-level key except `include` names an environment. A top file may only define
-            // its own environment, unless it belongs to `base` and `base_defines_others` is set.
+        let mut documents = documents_of(top_environment)?;
+        if let Strategy::Same { default_top } = strategy
+            && documents.iter().all(|document| pairs(&document.data).is_empty())
+            && environments.iter().any(|name| name == default_top && name != top_environment)
+        {
+            documents = documents_of(default_top)?;
+        }
+
+        let defines_others = match strategy {
+            Strategy::Merge => top_environment == BASE,
+            Strategy::MergeAll => true,
+            Strategy::Same { .. } => false,
+        };
+
+        for document in documents {
+            // Each top-level key except `include` names an environment.
             for (environment, targets) in document.entries()? {
                 let environment = python_str(&environment);
                 if environment == "include"
-                    || (environment != top_environment
-                        && (top_environment != BASE || !base_defines_others))
+                    || (environment != *top_environment && !defines_others)
+                    || only.is_some_and(|only| only != environment)
                 {
                     continue;
                 }
@@ -148,17 +239,37 @@ fn merge_tops(
                 }
 
                 for (target, entries) in pairs(&targets) {
-                    let location = document.locate(&[&environment, &python_str(&target)]);
-                    merged
-                        .entry(environment.clone())
-                        .or_default()
-                        .insert(python_str(&target), (location, items(&entries)));
+                    let target = python_str(&target);
+                    let location = document.locate(&[&environment, &target]);
+                    let defined = merged.entry(environment.clone()).or_default();
+                    let entries = match defined.get(&target) {
+                        Some((_, earlier)) if strategy == Strategy::MergeAll => {
+                            join_entries(earlier, &items(&entries))
+                        }
+                        Some(_) | None => items(&entries),
+                    };
+                    defined.insert(target, (location, entries));
                 }
             }
         }
     }
 
     Ok(merged)
+}
+
+/// Joins the entries that two top files list under the same target. As in Salt, the result has the
+/// SLS names of both, and only the last of their options.
+fn join_entries(earlier: &[Value], later: &[Value]) -> Vec<Value> {
+    let all = || earlier.iter().chain(later);
+    let option = all().rfind(|entry| entry.kind() == ValueKind::Map);
+
+    let mut joined = Vec::from_iter(option.cloned());
+    for name in all().filter(|entry| entry.as_str().is_some()) {
+        if !joined.contains(name) {
+            joined.push(name.clone());
+        }
+    }
+    joined
 }
 
 /// Returns the SLS files listed under the targets that match the renderer's minion.

@@ -203,7 +203,8 @@ saltern_config_loader::keys! {
             #[key(Text, unset = "No environment is preselected.", example = "prod")]
             pillarenv: String,
 
-            /// Whether a state run stops at the first state that fails.
+            /// Whether a state run stops at the first state that fails. It also stops if the
+            /// cluster's setting `failhard` is on.
             #[key(Boolean, default = "false")]
             failhard: bool,
 
@@ -213,7 +214,7 @@ saltern_config_loader::keys! {
             test: bool,
 
             /// Whether consecutive `pkg.installed` states are combined into one call of the package
-            /// manager.
+            /// manager. They are also combined if the cluster's setting `state_aggregate` is on.
             #[key(Boolean, default = "false")]
             state_aggregate: bool,
 
@@ -231,13 +232,73 @@ saltern_config_loader::keys! {
             #[key(Mapping, default = "{}", example = "{web: 'G@role:web'}")]
             nodegroups: Map,
 
-            /// Jinja options for templates other than SLS files: `trim_blocks` and `lstrip_blocks`.
+            /// The path of the top file in each environment, for states and for pillar. The
+            /// cluster's setting overrides this key, except in a local run.
+            #[key(Text, default = "top.sls", example = "site/top.sls")]
+            state_top: String,
+
+            /// The only environment whose top file a highstate without `saltenv` reads. The
+            /// cluster's setting overrides this key, except in a local run.
+            #[key(Text, unset = "The top files of all environments are read.", example = "base")]
+            state_top_saltenv: String,
+
+            /// How the top files of states are combined. With `merge`, the top file of `base` may
+            /// define any environment, and each other top file only its own, if `base` does not.
+            /// With `same`, each top file defines only its own environment. With `merge_all`, all
+            /// sections of all top files count. The cluster's setting overrides this key, except in
+            /// a local run.
+            #[key(Text, default = "merge", example = "same")]
+            top_file_merging_strategy: String,
+
+            /// The environment whose top file defines the environments that have none, if
+            /// `top_file_merging_strategy` is `same`. The cluster's setting overrides this key,
+            /// except in a local run.
+            #[key(Text, default = "base")]
+            default_top: String,
+
+            /// The environments whose top files of states are read, in this order. An empty list
+            /// means all of them. The pillar of these environments is merged in this order, before
+            /// that of the others. The cluster's setting overrides this key, except in a local run.
+            #[key(List, default = "[]", example = "[base, qa, prod]")]
+            env_order: Vec<String>,
+
+            /// The renderers for a state or pillar file that names none in its first line. The
+            /// cluster's setting overrides this key, except in a local run.
+            #[key(Text, default = "jinja|yaml", example = "jinja|yaml|gpg")]
+            renderer: String,
+
+            /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the
+            /// templates of managed files. The cluster's setting overrides this key, except in a
+            /// local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true}")]
             jinja_env: Map,
 
-            /// Jinja options for SLS files: `trim_blocks` and `lstrip_blocks`.
+            /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other
+            /// than top files. The cluster's setting overrides this key, except in a local run.
             #[key(Mapping, default = "{}", example = "{trim_blocks: true, lstrip_blocks: true}")]
             jinja_sls_env: Map,
+
+            /// Whether `trim_blocks` is on in both `jinja_env` and `jinja_sls_env`. The cluster's
+            /// setting overrides this key, except in a local run.
+            #[key(Boolean, default = "false")]
+            jinja_trim_blocks: bool,
+
+            /// Whether `lstrip_blocks` is on in both `jinja_env` and `jinja_sls_env`. The cluster's
+            /// setting overrides this key, except in a local run.
+            #[key(Boolean, default = "false")]
+            jinja_lstrip_blocks: bool,
+
+            /// Whether states without requisites or `order` run in the order in which they are
+            /// written. Otherwise they run in the order of their module, name and function. The
+            /// cluster's setting overrides this key, except in a local run.
+            #[key(Boolean, default = "true")]
+            state_auto_order: bool,
+
+            /// Whether a call that has the argument `saltenv` and no `pillarenv` gets the pillar
+            /// environment of the same name. In a local run, this also applies to the key
+            /// `saltenv`.
+            #[key(Boolean, default = "false")]
+            pillarenv_from_saltenv: bool,
 
             /// Whether templates may print undefined variables. Otherwise rendering fails.
             #[key(Boolean, default = "false")]

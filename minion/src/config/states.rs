@@ -6,31 +6,26 @@ use saltern_sls::data::from_json;
 use saltern_states::StateSettings;
 use saltern_wire::io::Address;
 use saltern_wire::target::NodeGroups;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, master_options};
 use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
 
 /// The options of Salt's minion and state engine that Saltern does not implement. They must not be
 /// switched on in `salt_options`, because nothing would obey them.
-const UNSUPPORTED_OPTIONS: [&str; 20] = [
+const UNSUPPORTED_OPTIONS: [&str; 15] = [
     "beacons",
     "disable_modules",
     "disable_states",
-    "env_order",
-    "jinja_lstrip_blocks",
-    "jinja_trim_blocks",
     "lock_saltenv",
     "master_tops_first",
     "module_executors",
-    "pillarenv_from_saltenv",
     "renderer_blacklist",
     "renderer_whitelist",
     "return",
     "schedule",
     "snapper_states",
     "state_events",
-    "state_top_saltenv",
     "sudo_user",
     "whitelist_modules",
     "whitelist_state_modules",
@@ -39,7 +34,6 @@ const UNSUPPORTED_OPTIONS: [&str; 20] = [
 /// Returns the name of the first of Salt's `options` whose value Saltern would not obey.
 fn unsupported_option(options: &Map) -> Option<&String> {
     let is_unsupported = |name: &str, value: &Value| match name {
-        "top_file_merging_strategy" => value != "merge",
         "mine_enabled" | "autoload_dynamic_modules" => *value == false,
         _ => UNSUPPORTED_OPTIONS.contains(&name) && from_json(value, false).is_true(),
     };
@@ -48,7 +42,7 @@ fn unsupported_option(options: &Map) -> Option<&String> {
 
 /// Salt's options that change how grains and pillar are collected and that Saltern does not obey,
 /// each with the truth of its default.
-const FIXED_SALT_OPTIONS: [(&str, bool); 8] = [
+const FIXED_SALT_OPTIONS: [(&str, bool); 7] = [
     ("append_domain", false),
     ("enable_fqdns_grains", false),
     ("enable_gpu_grains", true),
@@ -56,7 +50,6 @@ const FIXED_SALT_OPTIONS: [(&str, bool); 8] = [
     ("grain_opts", false),
     ("grains_blacklist", false),
     ("grains_deep_merge", false),
-    ("pillarenv_from_saltenv", false),
 ];
 
 /// Builds the settings for state runs from the configuration `keys`.
@@ -122,6 +115,16 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),
         ("jinja_sls_env", json!(keys.jinja_sls_env)),
+        ("state_top", json!(keys.state_top)),
+        ("state_top_saltenv", json!(keys.state_top_saltenv)),
+        ("top_file_merging_strategy", json!(keys.top_file_merging_strategy)),
+        ("default_top", json!(keys.default_top)),
+        ("env_order", json!(keys.env_order)),
+        ("renderer", json!(keys.renderer)),
+        ("jinja_trim_blocks", json!(keys.jinja_trim_blocks)),
+        ("jinja_lstrip_blocks", json!(keys.jinja_lstrip_blocks)),
+        ("state_auto_order", json!(keys.state_auto_order)),
+        ("pillarenv_from_saltenv", json!(keys.pillarenv_from_saltenv)),
         ("allow_undefined", json!(keys.allow_undefined)),
         ("pillar_source_merging_strategy", json!(keys.pillar_source_merging_strategy)),
         ("pillar_merge_lists", json!(keys.pillar_merge_lists)),
@@ -134,7 +137,13 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         .into_iter()
         .filter(|(_, value)| !value.is_null())
         .map(|(key, value)| (key.into(), value));
-    let options = keys.salt_options.clone().into_iter().flatten().chain(options).collect();
+    let options: Map = keys.salt_options.clone().into_iter().flatten().chain(options).collect();
+
+    for name in master_options::names() {
+        if let Some(value) = options.get(name).filter(|value| !value.is_null()) {
+            master_options::check(name, value).map_err(|error| (name, error.to_string()))?;
+        }
+    }
 
     let mut settings =
         StateSettings { local, options, salt: salt::settings(keys)?, ..StateSettings::default() };

@@ -16,8 +16,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The revision (git commit id) to use for each environment, and the node groups that the top files
-/// of those revisions are read with.
+/// The revision (git commit id) to use for each environment, and the node groups and options
+/// that those revisions are read with.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Revisions {
     /// The revision of each environment of the state tree.
@@ -29,6 +29,9 @@ pub struct Revisions {
     /// The cluster's node groups, for the state tree. Pillar is rendered with the current groups.
     #[serde(default, skip_serializing_if = "NodeGroups::is_empty")]
     pub nodegroups: NodeGroups,
+    /// The cluster's settings for rendering states and pillar that differ from their defaults.
+    #[serde(default, skip_serializing_if = "crate::Map::is_empty")]
+    pub options: crate::Map,
 }
 
 impl Revisions {

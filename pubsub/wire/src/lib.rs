@@ -77,6 +77,7 @@ pub mod key;
 pub mod limits;
 pub mod live;
 pub mod master;
+pub mod master_options;
 pub mod migration;
 pub mod mine;
 pub mod network;

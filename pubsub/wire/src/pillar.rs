@@ -72,6 +72,9 @@ pub struct PillarRequest {
     pub job: Option<JobId>,
     /// The `pillarenv` to use, or `None` for all environments.
     pub environment: Option<Environment>,
+    /// The `saltenv` of the run, for the setting `pillarenv_from_saltenv`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saltenv: Option<Environment>,
     /// An id shared by all parts and retries of one download, so that they are served from the same
     /// rendering.
     pub asked: u64,

@@ -5,6 +5,7 @@
 
 use crate::profile::{Profile, ProfileChoice};
 use crate::target::NodeGroups;
+use crate::{Map, master_options};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -236,6 +237,118 @@ pub struct Settings {
     /// mine.
     #[schemars(with = "crate::Map")]
     pub nodegroups: NodeGroups,
+
+    /// The path of the top file in each environment, for states and for pillar.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub state_top: String,
+
+    /// The only environment whose top file a highstate without `saltenv` reads. The empty string
+    /// means that the top files of all environments are read.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub state_top_saltenv: String,
+
+    /// How the top files of states are combined. With `merge`, the top file of `base` may define
+    /// any environment, and each other top file only its own, if `base` does not. With `same`, each
+    /// top file defines only its own environment. With `merge_all`, all sections of all top files
+    /// count.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub top_file_merging_strategy: String,
+
+    /// The environment whose top file defines the environments that have none, if
+    /// `top_file_merging_strategy` is `same`.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub default_top: String,
+
+    /// The environments whose top files of states are read, in this order. An empty list means all
+    /// of them. The pillar of these environments is merged in this order, before that of the
+    /// others.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub env_order: Vec<String>,
+
+    /// The renderers for a state or pillar file that names none in its first line.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub renderer: String,
+
+    /// The Jinja options `trim_blocks` and `lstrip_blocks` for top files and for the templates of
+    /// managed files.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub jinja_env: Map,
+
+    /// The Jinja options `trim_blocks` and `lstrip_blocks` for state and pillar files other than
+    /// top files.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub jinja_sls_env: Map,
+
+    /// Whether `trim_blocks` is on in both `jinja_env` and `jinja_sls_env`.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub jinja_trim_blocks: bool,
+
+    /// Whether `lstrip_blocks` is on in both `jinja_env` and `jinja_sls_env`.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub jinja_lstrip_blocks: bool,
+
+    /// Whether states without requisites or `order` run in the order in which they are written.
+    /// Otherwise they run in the order of their module, name and function.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub state_auto_order: bool,
+
+    /// Whether state runs stop at the first state that fails, on every minion. The argument
+    /// `failhard` of a run overrides it.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub failhard: bool,
+
+    /// Whether every minion combines consecutive `pkg.installed` states into one call of the
+    /// package manager.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub state_aggregate: bool,
+
+    /// The pillar environment of the minions and jobs that name none. It does not apply if
+    /// `pillarenv_from_saltenv` is on. The empty string means that the pillar of all environments
+    /// is merged.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub pillarenv: String,
+
+    /// Whether a run that has a `saltenv` and no `pillarenv` gets the pillar environment of the
+    /// same name.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub pillarenv_from_saltenv: bool,
+
+    /// How data from several pillar files and sources is merged: `smart`, `recurse`, `overwrite` or
+    /// `none`, as in Salt.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub pillar_source_merging_strategy: String,
+
+    /// Whether lists are joined when pillar data is merged. Otherwise the later list replaces the
+    /// earlier one.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub pillar_merge_lists: bool,
+
+    /// Whether the values of an included pillar file override those of the file that includes it.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub pillar_includes_override_sls: bool,
+
+    /// Whether pillar templates may print undefined variables. Otherwise rendering fails.
+    ///
+    /// A change applies to jobs that are submitted afterwards.
+    pub allow_undefined: bool,
 }
 
 impl Default for Settings {
@@ -273,6 +386,25 @@ impl Default for Settings {
             drill_canary: 0,
             file_recv_bytes_max: 0,
             nodegroups: NodeGroups::default(),
+            state_top: "top.sls".into(),
+            state_top_saltenv: String::new(),
+            top_file_merging_strategy: "merge".into(),
+            default_top: "base".into(),
+            env_order: Vec::new(),
+            renderer: "jinja|yaml".into(),
+            jinja_env: Map::new(),
+            jinja_sls_env: Map::new(),
+            jinja_trim_blocks: false,
+            jinja_lstrip_blocks: false,
+            state_auto_order: true,
+            failhard: false,
+            state_aggregate: false,
+            pillarenv: String::new(),
+            pillarenv_from_saltenv: false,
+            pillar_source_merging_strategy: "smart".into(),
+            pillar_merge_lists: false,
+            pillar_includes_override_sls: false,
+            allow_undefined: false,
         }
     }
 }
@@ -342,8 +474,7 @@ impl Settings {
     /// Checks a value that an operator has chosen, before it is proposed to the cluster.
     ///
     /// Fails with `Value` if `name` is a numeric setting and `value` is not an integer in its
-    /// range, or if a node group is invalid.
-    ///
+    /// range, if a node group is invalid, or if an option for states or pillar is not obeyed.
     /// [`Self::with`] does not check this, because the state machine calls it, and must apply an
     /// existing log entry in the same way even if a later version changes a range.
     pub fn check_range(name: &str, value: &crate::Value) -> Result<(), SettingError> {
@@ -354,6 +485,12 @@ impl Settings {
                 cause: error.to_string(),
             });
         }
+
+        master_options::check(name, value).map_err(|error| SettingError::Value {
+            name: name.into(),
+            value: value.to_string(),
+            cause: error.to_string(),
+        })?;
 
         let Some(range) = Self::range(name) else { return Ok(()) };
         if value.as_u64().is_some_and(|number| range.contains(&number)) {

@@ -86,6 +86,11 @@ impl Tables {
         self.live().index.settings.nodegroups.clone()
     }
 
+    /// Returns the settings for rendering states and pillar that differ from their defaults.
+    pub fn master_options(&self) -> saltern_wire::Map {
+        saltern_wire::master_options::of(&self.live().index.settings)
+    }
+
     /// Returns the cluster's id, or `None` before the cluster is bootstrapped.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.live().index.ca.as_ref().map(|ca| ca.cluster)

@@ -18,7 +18,8 @@ impl Tables {
         self.live().index.environments.get(&(tree, name.clone())).and_then(environment_record)
     }
 
-    /// Returns the current git commit of every file and pillar environment, and the node groups.
+    /// Returns the current git commit of every file and pillar environment, with the node groups
+    /// and the options that they are rendered with.
     pub fn revisions(&self) -> Revisions {
         let live = self.live();
         let commits_of = |tree: TreeKind| {
@@ -29,6 +30,7 @@ impl Tables {
             files: commits_of(TreeKind::Files),
             pillar: commits_of(TreeKind::Pillar),
             nodegroups: live.index.settings.nodegroups.clone(),
+            options: saltern_wire::master_options::of(&live.index.settings),
         }
     }
 

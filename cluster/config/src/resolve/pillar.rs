@@ -2,7 +2,6 @@
 
 use crate::keys::MasterKeys;
 use crate::pillar::{BridgeConfig, PillarConfig, WorkerConfig};
-use serde_json::json;
 
 /// The default of `gpg_keydir`. It is not under `/etc`, because gpg writes locks and sockets next
 /// to its keys.
@@ -15,22 +14,7 @@ const MEMORY_MIB_MIN: u64 = 128;
 ///
 /// `worker` configures the process that renders pillar, and `bridge` the use of an installed Salt.
 pub(super) fn resolve(keys: &MasterKeys) -> PillarConfig {
-    let options = [
-        ("pillar_source_merging_strategy", json!(keys.pillar_source_merging_strategy)),
-        ("pillar_merge_lists", json!(keys.pillar_merge_lists)),
-        ("pillar_includes_override_sls", json!(keys.pillar_includes_override_sls)),
-        ("renderer", json!(keys.renderer)),
-        ("jinja_sls_env", json!(keys.jinja_sls_env)),
-        ("allow_undefined", json!(keys.allow_undefined)),
-    ];
-
-    // Drop options that have their default value, so that spelling out a default does not change
-    // the digest of the settings. One list serves all options: `smart` is the default merging
-    // strategy, and `jinja|yaml` the default renderer.
-    let defaults = [json!(null), json!(false), json!({}), json!("smart"), json!("jinja|yaml")];
-    let options = options.into_iter().filter(|(_, value)| !defaults.contains(value));
     PillarConfig {
-        options: options.map(|(key, value)| (key.into(), value)).collect(),
         external: keys.ext_pillar.clone().unwrap_or_default(),
         external_first: keys.ext_pillar_first.unwrap_or(false),
         host_access: keys.pillar_host_access.unwrap_or(false),

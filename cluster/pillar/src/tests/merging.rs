@@ -11,17 +11,22 @@ fn with_command(command: &str) -> PillarConfig {
     PillarConfig { external: vec![source], ..PillarConfig::default() }
 }
 
-/// Returns a configuration with `options` and one external source. The source sets some of the same
-/// keys as the pillar tree of [`render`].
-fn overlapping(options: Value) -> PillarConfig {
-    let config = with_command(r#"echo '{"app": {"port": 443, "hosts": ["%s"]}}'"#);
-    PillarConfig { options: options.as_object().unwrap().clone(), ..config }
+/// Returns a configuration with one external source. The source sets some of the same keys as the
+/// pillar tree of [`render`].
+fn overlapping() -> PillarConfig {
+    with_command(r#"echo '{"app": {"port": 443, "hosts": ["%s"]}}'"#)
 }
 
 /// Renders a small pillar tree together with the external sources of `config`. Uses a blocking
 /// thread, because a source may run a command.
 async fn render(config: PillarConfig) -> Result<Value, RenderError> {
+    render_with_settings(config, json!({})).await
+}
+
+/// Renders as [`render`] does, after changing the cluster's `settings`.
+async fn render_with_settings(config: PillarConfig, settings: Value) -> Result<Value, RenderError> {
     let fixture = Fixture::with_config(config).await;
+    fixture.set(settings).await;
     fixture.push_app("app: {port: 80, user: www, hosts: [db-1]}").await;
 
     let request =
@@ -33,14 +38,14 @@ async fn render(config: PillarConfig) -> Result<Value, RenderError> {
 
 #[tokio::test(start_paused = true)]
 async fn an_external_source_is_merged_over_the_tree() {
-    let pillar = render(overlapping(json!({}))).await.unwrap();
+    let pillar = render(overlapping()).await.unwrap();
 
     assert_eq!(pillar["app"], json!({"port": 443, "user": "www", "hosts": ["web-1"]}));
 }
 
 #[tokio::test(start_paused = true)]
 async fn ext_pillar_first_lets_the_tree_win() {
-    let config = PillarConfig { external_first: true, ..overlapping(json!({})) };
+    let config = PillarConfig { external_first: true, ..overlapping() };
 
     let pillar = render(config).await.unwrap();
 
@@ -49,16 +54,18 @@ async fn ext_pillar_first_lets_the_tree_win() {
 
 #[tokio::test(start_paused = true)]
 async fn pillar_merge_lists_joins_the_lists_of_tree_and_source() {
-    let pillar = render(overlapping(json!({"pillar_merge_lists": true}))).await.unwrap();
+    let settings = json!({"pillar_merge_lists": true});
+
+    let pillar = render_with_settings(overlapping(), settings).await.unwrap();
 
     assert_eq!(pillar["app"]["hosts"], json!(["db-1", "web-1"]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_strategy_overwrite_replaces_whole_keys() {
-    let config = overlapping(json!({"pillar_source_merging_strategy": "overwrite"}));
+    let settings = json!({"pillar_source_merging_strategy": "overwrite"});
 
-    let pillar = render(config).await.unwrap();
+    let pillar = render_with_settings(overlapping(), settings).await.unwrap();
 
     assert_eq!(pillar["app"], json!({"port": 443, "hosts": ["web-1"]}));
 }

@@ -6,6 +6,7 @@ mod environments;
 mod errors;
 mod jobs;
 mod merging;
+mod options;
 mod secrets;
 
 use crate::Pillars;
@@ -61,6 +62,14 @@ impl Fixture {
         tokio::time::sleep(Duration::from_millis(10)).await;
         self.cluster.master.apply(command).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    /// Changes the cluster's `settings`, which are a JSON object.
+    async fn set(&self, settings: Value) {
+        for (name, value) in settings.as_object().unwrap().clone() {
+            let set = saltern_store::command::SettingsCommand::Set { name, value };
+            self.apply(Command::Settings(set)).await;
+        }
     }
 
     async fn report_grains(&self, grains: Value) {
@@ -121,6 +130,7 @@ impl Fixture {
         let request = PillarRequest {
             job: job.map(|job| job.jid),
             environment: pillarenv.map(|name| Environment::new(name).unwrap()),
+            saltenv: job.and_then(|job| job.keywords.get("saltenv")?.as_str()?.parse().ok()),
             asked: self.requests.fetch_add(1, Ordering::Relaxed),
             ..PillarRequest::default()
         };

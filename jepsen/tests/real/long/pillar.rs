@@ -341,7 +341,7 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     lab.retry("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
     let minion_master = lab.test_cluster.master_of(0, "minion-1").await?;
     lab.test_cluster.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
-    configure(&mut lab, minion_master, "pillar_merge_lists: true\n").await?;
+    configure(&mut lab, minion_master, "ext_pillar_first: true\n").await?;
     lab.test_cluster.cluster.fleet.start_minion(0)?;
     lab.retry("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
 

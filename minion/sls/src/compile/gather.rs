@@ -235,10 +235,15 @@ impl<'a> HighCollector<'a> {
             }
             Some(id) => {
                 if let Some(other) = self.high.declarations.get(id) {
+                    let alternative = if other.environment == origin.environment {
+                        ""
+                    } else {
+                        ", or limit the run to one environment with saltenv or state_top_saltenv"
+                    };
                     return Err(location.error(format!(
                         "the ID '{id}' is also declared at {}; rename one of them, because state \
-                         IDs must be unique",
-                        other.location
+                         IDs must be unique{alternative}",
+                        other.location.qualified()
                     )));
                 }
                 self.high

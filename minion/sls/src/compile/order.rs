@@ -339,7 +339,7 @@ impl RequisiteGraph {
             .chain([&key])
             .map(|(state, _)| &self.states[*state]);
         let names: Vec<String> =
-            cycle.map(|state| format!("'{}' ({})", state.id, state.location)).collect();
+            cycle.map(|state| format!("'{}' ({})", state.id, state.location.qualified())).collect();
         Some(
             self.states[key.0]
                 .location

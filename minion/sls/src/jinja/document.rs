@@ -7,6 +7,7 @@ use crate::data::{Value, ValueKind, from_json, get, items, map_of, pairs};
 use crate::error::{Error, SourceLocation};
 use minijinja::{OutputSpan, OutputSpanKind};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The data of one rendered SLS file, which can locate each of its keys in the source.
 pub struct Document {
@@ -21,6 +22,8 @@ pub struct Document {
 
 /// The text that a template produced, with the origin of each part of it.
 pub(super) struct RenderedText {
+    /// The environment that locations name, as in [`SourceLocation::environment`].
+    environment: Option<Arc<String>>,
     path: String,
     pub text: String,
     /// The parts of the text in order, each with the template and the line that produced it.
@@ -48,6 +51,12 @@ impl Document {
             .into_iter()
             .filter_map(|(id, _)| Some((vec![id.to_string()], line_of(id.as_str()?)? + 1)));
         RenderedText::new(path, String::new(), Vec::new()).into_document(data, keys.collect())
+    }
+
+    /// Makes the locations in this document name `environment`.
+    pub(super) fn in_environment(mut self, environment: Option<Arc<String>>) -> Self {
+        self.rendered.environment = environment;
+        self
     }
 
     /// Returns the source location of a key of the first or second level, given as a path of
@@ -114,7 +123,7 @@ impl RenderedText {
             *end += line.len();
             Some(*end - line.trim_start_matches(' ').len())
         });
-        Self { path: path.into(), line_offsets: starts.collect(), text, spans }
+        Self { environment: None, path: path.into(), line_offsets: starts.collect(), text, spans }
     }
 
     /// Parses the text as YAML. An error is reported at the source line that produced the invalid
@@ -156,7 +165,7 @@ impl RenderedText {
             .unwrap_or(0);
         let before = self.spans.partition_point(|span| span.output_range().start <= offset);
         let Some(span) = self.spans[..before].last() else {
-            return SourceLocation { file: self.path.clone(), line };
+            return self.location(self.path.clone(), line);
         };
 
         // Literal template text advances through the source line by line. The output of an
@@ -166,9 +175,11 @@ impl RenderedText {
         } else {
             ""
         };
-        SourceLocation {
-            file: template_path(span.name()),
-            line: span.line() + verbatim.matches('\n').count(),
-        }
+        self.location(template_path(span.name()), span.line() + verbatim.matches('\n').count())
+    }
+
+    /// Returns the location of `line` in a `file` of this text's environment.
+    fn location(&self, file: String, line: usize) -> SourceLocation {
+        SourceLocation { environment: self.environment.clone(), file, line }
     }
 }

@@ -90,7 +90,7 @@ impl Renderer {
     /// Decrypts and parses a sops file. The file is not rendered as a template, because its
     /// checksum covers the values exactly as they were written.
     pub(super) fn sops_document(&self, path: &str, source: &str) -> Result<Document, Error> {
-        let location = SourceLocation { file: path.into(), line: 1 };
+        let location = SourceLocation::new(path.into(), 1);
         let decrypter = self.0.host.decrypter();
         let decrypter = decrypter.ok_or_else(|| {
             location.error(

@@ -5,11 +5,12 @@ use super::globals::{self, ROOT_CONTEXT_VARIABLE};
 use super::rewrite::{ISOLATED_MARK, rewrite};
 use super::{filters, secrets};
 use crate::data::python::{printed, repr};
-use crate::data::{Value, fnmatch, get, pairs, python_str, template_error};
+use crate::data::{Value, fnmatch, get, pairs, python_str, template_error, to_json};
 use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::tree::Tree;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
+use saltern_wire::master_options::{JINJA_SWITCHES, is_jinja_default};
 use std::sync::Arc;
 
 /// The maximum number of instructions that one template may run, including its imports. This allows
@@ -39,9 +40,11 @@ impl JinjaSettings {
         jinja_options: &Value,
         allow_undefined: bool,
     ) -> Result<Self, String> {
-        let supported = ["trim_blocks", "lstrip_blocks"];
-        if let Some((name, _)) = pairs(jinja_options).iter().find(|(name, _)| {
-            UNSUPPORTED_OPTIONS.iter().any(|pattern| fnmatch(pattern, &python_str(name)))
+        let supported = JINJA_SWITCHES;
+        if let Some((name, _)) = pairs(jinja_options).iter().find(|(name, value)| {
+            let name = python_str(name);
+            UNSUPPORTED_OPTIONS.iter().any(|pattern| fnmatch(pattern, &name))
+                && !is_jinja_default(&name, &to_json(value))
         }) {
             return Err(format!(
                 "the Jinja option '{name}' is not supported; the supported options are {}",
@@ -205,6 +208,11 @@ pub(super) fn from_jinja(error: &minijinja::Error) -> Error {
     let message = detail
         .replace(&format!("{ISOLATED_MARK}\""), "\"")
         .replace(&format!("{ISOLATED_MARK}:"), ":");
+    let message = if error.kind() == minijinja::ErrorKind::TemplateNotFound {
+        message.replace(&format!("{ISOLATED_MARK}'"), "'")
+    } else {
+        message
+    };
 
     // Saltern's functions and filters attach their error as the source: see `Error::into_jinja`.
     let source = std::error::Error::source(error);
@@ -227,7 +235,7 @@ pub(super) fn locate_error(error: &minijinja::Error, path: &str) -> Error {
     });
     let chain: Vec<&minijinja::Error> = chain.collect();
     let location = |error: &&minijinja::Error| {
-        Some(SourceLocation { file: template_path(error.name()?), line: error.line()? })
+        Some(SourceLocation::new(template_path(error.name()?), error.line()?))
     };
     let mut locations: Vec<SourceLocation> = chain.iter().rev().filter_map(location).collect();
     locations.dedup();
@@ -241,6 +249,6 @@ pub(super) fn locate_error(error: &minijinja::Error, path: &str) -> Error {
     }
 
     let mut locations = locations.into_iter();
-    let location = locations.next().unwrap_or(SourceLocation { file: path.into(), line: 1 });
+    let location = locations.next().unwrap_or(SourceLocation::new(path.into(), 1));
     Error { location, via: locations.collect(), ..cause }
 }

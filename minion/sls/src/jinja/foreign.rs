@@ -55,7 +55,7 @@ impl Renderer {
             None => format!("#!{pipe}\n{}", sls.source.strip_prefix('\n').unwrap_or(sls.source)),
         };
 
-        let location = SourceLocation { file: sls.path.into(), line: 1 };
+        let location = SourceLocation::new(sls.path.into(), 1);
 
         // The host returns `None` if it cannot run stock Salt's renderers.
         let data = self.0.host.render(&self.0.minion, &SlsSource { source: &source, ..sls });

@@ -41,7 +41,7 @@ use crate::data::{self, Value, deep_copy, from_json, get, map_of, pairs};
 use crate::error::{Error, ErrorKind, SourceLocation};
 use crate::matcher::Matcher;
 use crate::secrets::Secrets;
-use crate::tree::Tree;
+use crate::tree::{BASE, Tree};
 use arguments::Arguments;
 use document::RenderedText;
 use environment::JinjaSettings;
@@ -50,6 +50,7 @@ use minijinja::Environment;
 use parking_lot::Mutex;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
+use saltern_wire::master_options::JINJA_SWITCHES;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -293,6 +294,24 @@ impl Renderer {
         source: &str,
         variables: &Value,
     ) -> Result<Document, Error> {
+        let shown = self.shown_environment(environment);
+        match self.render_source(SlsSource { environment, sls, path, source, variables }) {
+            Ok(document) => Ok(document.in_environment(shown)),
+            Err(error) => Err(error.in_environment(shown)),
+        }
+    }
+
+    /// Returns the name that errors give for `environment`. It is `None` if the tree has only
+    /// `base`, so that there is nothing to tell apart.
+    fn shown_environment(&self, environment: &str) -> Option<Arc<String>> {
+        let is_alone = environment == BASE && self.tree().environments().len() <= 1;
+        (!is_alone).then(|| Arc::new(environment.into()))
+    }
+
+    /// Chooses the renderers for `file`, and runs them.
+    fn render_source(&self, file: SlsSource<'_>) -> Result<Document, Error> {
+        let SlsSource { environment, sls, path, source, variables } = file;
+
         // A file that is encrypted with SOPS is decrypted instead of rendered.
         if encrypted::is_sops(source) {
             return self.sops_document(path, source);
@@ -313,6 +332,17 @@ impl Renderer {
         let before_gpg = pipe.rsplit_once('|').filter(|(_, last)| last.trim() == "gpg");
         let file = SlsSource { environment, sls, path, source, variables };
         let Some(((pipe, _), decrypter)) = before_gpg.zip(self.0.host.decrypter()) else {
+            // The setting `renderer` often ends in `gpg` for the sake of pillar. That step changes
+            // nothing in a file without encrypted values, which therefore needs no stock Salt.
+            if let Some((earlier_steps, _)) = before_gpg
+                && !first_line.starts_with("#!")
+                && !source.contains(PGP_BEGIN)
+            {
+                let document = self.render_pipeline(earlier_steps, file)?;
+                if !data::to_json(&document.data).to_string().contains(PGP_BEGIN) {
+                    return Ok(document);
+                }
+            }
             return self.render_pipeline(pipe, file);
         };
 
@@ -373,7 +403,9 @@ impl Renderer {
     ) -> Result<String, Error> {
         let mut all_variables = self.base_variables(environment, self.pillar());
         all_variables.extend(pairs(variables));
-        Ok(self.render(environment, "jinja_env", path, source, all_variables)?.text)
+        self.render(environment, "jinja_env", path, source, all_variables)
+            .map(|rendered| rendered.text)
+            .map_err(|error| error.in_environment(self.shown_environment(environment)))
     }
 
     /// Returns whether [`Renderer::call`] implements this execution function.
@@ -464,7 +496,10 @@ impl Renderer {
         }
 
         variables.extend(pairs(extra_variables));
-        self.render(environment, "jinja_sls_env", path, source, variables)
+
+        // As in Salt, a template without an SLS name, such as a top file, is not an SLS for Jinja.
+        let settings_option = if sls.is_empty() { "jinja_env" } else { "jinja_sls_env" };
+        self.render(environment, settings_option, path, source, variables)
     }
 
     /// Returns the variables that every template gets: `salt`, `grains`, `pillar`, `opts` and
@@ -494,14 +529,23 @@ impl Renderer {
         let source: Cow<'_, str> =
             if source.contains('\r') { source.replace("\r\n", "\n").into() } else { source.into() };
         let path = if path.is_empty() { "(text)" } else { path };
-        let at_line = |line| SourceLocation { file: path.into(), line };
+        let at_line = |line| SourceLocation::new(path.into(), line);
 
-        // Choose Jinja's settings, from the template's first line or else from the option.
+        // Choose Jinja's settings. The template's first line overrides the options.
         let inline_settings = source
             .lines()
             .next()
             .and_then(|line| data::load(line.strip_prefix("#jinja2:")?, /* ordered */ false).ok());
-        let jinja_options = inline_settings.unwrap_or_else(|| self.option(settings_option));
+        let old_switches = JINJA_SWITCHES
+            .into_iter()
+            .filter(|name| self.option(&format!("jinja_{name}")).is_true())
+            .map(|name| (Value::from(name), Value::from(true)));
+        let jinja_options = map_of(
+            pairs(&self.option(settings_option))
+                .into_iter()
+                .chain(old_switches)
+                .chain(inline_settings.iter().flat_map(pairs)),
+        );
         let settings = JinjaSettings::new(
             environment,
             &jinja_options,

@@ -10,7 +10,7 @@ use crate::error::{Error, SourceLocation};
 /// Fails if the file could not render for any minion: it is not UTF-8, its Jinja does not parse, or
 /// it has no Jinja and is not valid YAML or JSON.
 pub fn check_syntax(path: &str, content: &[u8]) -> Result<(), Error> {
-    let at_line = |line| SourceLocation { file: path.into(), line };
+    let at_line = |line| SourceLocation::new(path.into(), line);
     let source = std::str::from_utf8(content).map_err(|error| {
         at_line(content[..error.valid_up_to()].split(|byte| *byte == b'\n').count())
             .error("the file is not valid UTF-8; convert it to UTF-8")

@@ -5,6 +5,7 @@
 //! tests.
 
 mod encodings;
+mod environments;
 mod errors;
 mod fuzz;
 mod hostile;

@@ -146,7 +146,7 @@ impl ComparedTree<'_> {
         };
 
         // Turn the two results into a finding, unless they agree or there is nothing to report.
-        let file_start = SourceLocation { file: path.clone(), line: 1 };
+        let file_start = SourceLocation::new(path.clone(), 1);
         let is_unvalidated =
             self.prefix == STATE_TREE && findings.unvalidated_files.contains(&path);
         let (kind, location, description) = match (salt.request(&in_salt, &request, self), ours) {

@@ -109,7 +109,7 @@ impl Findings {
         for file in std::mem::take(&mut self.unvalidated_files) {
             let message = "only stock Salt can render this file, so its states were not checked; \
                            pass --against-salt to check them";
-            self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation { file, line: 1 }, message);
+            self.add(FindingKind::Unknown, STATE_TREE, &SourceLocation::new(file, 1), message);
         }
 
         // An SLS that fails in a highstate is also rendered on its own, which reports the same

@@ -49,7 +49,7 @@ pub(super) fn check_grains(
 ) -> io::Result<()> {
     for rendered in minions {
         if let Some(system) = unsupported_system(&rendered.salt_grains) {
-            let location = SourceLocation { file: id_of_minion(&rendered.minion), line: 1 };
+            let location = SourceLocation::new(id_of_minion(&rendered.minion), 1);
             let message =
                 format!("saltern-minion does not run on {system}; keep this minion on Salt");
             findings.add(Refused, GRAINS_FILE, &location, message);
@@ -133,7 +133,7 @@ fn compare_outputs(
             Some(grain) => (if grain.is_absent { Mismatch } else { Unknown }, describe(grain)),
             None => (Mismatch, format!("the grain '{name}', which has another value in Salt")),
         };
-        let location = SourceLocation { file: file.clone(), line: *line };
+        let location = SourceLocation::new(file.clone(), *line);
         findings.add(kind, tree, &location, format!("the output depends on {grain}"));
     }
     Ok(())
@@ -161,7 +161,8 @@ fn render_output(
     }
 
     let renderer = Renderer::new(input.files.clone(), input.host.clone(), &minion);
-    let selected = top::select(&renderer, TOP_FILE, input.environment).unwrap_or_default();
+    let selected =
+        top::select(&renderer, &top::path(&renderer), input.environment).unwrap_or_default();
     let names: Vec<&str> = selected.iter().map(|selection| selection.sls.as_str()).collect();
     output.insert((STATE_TREE, TOP_FILE.into(), 1), names.join(","));
 

@@ -43,12 +43,7 @@ pub(super) fn render_trees(
     {
         let message = "no highstate was checked, because the top file matches none of the \
                        assessed minions; pass the grains of real minions with --grains";
-        findings.add(
-            Unknown,
-            STATE_TREE,
-            &SourceLocation { file: TOP_FILE.into(), line: 1 },
-            message,
-        );
+        findings.add(Unknown, STATE_TREE, &SourceLocation::new(TOP_FILE.into(), 1), message);
     }
 
     let mut remaining_sls = sls_names(&input.files)?;
@@ -275,7 +270,7 @@ fn select_from_top(
     renderer: &Renderer,
     findings: &mut Findings,
 ) -> Result<Vec<SlsSelection>, Error> {
-    let all = top::select(renderer, TOP_FILE, input.environment)?;
+    let all = top::select(renderer, &top::path(renderer), input.environment)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|entry| entry.environment == input.environment.unwrap_or(BASE));
     for SlsSelection { environment, location, .. } in elsewhere {

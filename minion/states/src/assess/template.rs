@@ -93,8 +93,7 @@ impl<'a> FileTemplate<'a> {
             for tag in scan::tags(&source) {
                 let unsupported = tag.uses().filter(|used| !is_built_in(used.name));
                 errors.extend(unsupported.map(|used| {
-                    SourceLocation { file: file.clone(), line: used.line }
-                        .needs_bridge(used.description())
+                    SourceLocation::new(file.clone(), used.line).needs_bridge(used.description())
                 }));
 
                 // Queue each file that this tag may import, unless it was seen before.

@@ -69,11 +69,11 @@ pub(super) fn scan_trees(
             .filter(|path| !path.ends_with('/') && !path.starts_with('.'))
         {
             if file.starts_with('_') && file.ends_with(".py") {
-                report_python_file(tree_prefix, &SourceLocation { file, line: 1 }, findings);
+                report_python_file(tree_prefix, &SourceLocation::new(file, 1), findings);
             } else if !file.ends_with(".md") && !file.ends_with(".rst") {
                 let source = template::read(&**tree, BASE, &file)?.unwrap_or_default();
                 for tag in scan::tags(&source) {
-                    let location = SourceLocation { file: file.clone(), line: tag.line };
+                    let location = SourceLocation::new(file.clone(), tag.line);
                     for function in missing_functions.iter().filter(|name| tag.tests_for(name)) {
                         report_function_test(tree_prefix, &location, function, findings);
                     }
@@ -91,7 +91,7 @@ pub(super) fn scan_trees(
         // A template has computed the names that remain, so their location is unknown.
         for function in missing_functions {
             if !findings.mention_anywhere(&format!("'{function}'")) {
-                let location = SourceLocation { file: TOP_FILE.into(), line: 1 };
+                let location = SourceLocation::new(TOP_FILE.into(), 1);
                 report_function_test(tree_prefix, &location, &function, findings);
             }
         }
@@ -182,7 +182,7 @@ fn scan_file(
     source: &str,
     findings: &mut Findings,
 ) {
-    let at = |line| SourceLocation { file: file.into(), line };
+    let at = |line| SourceLocation::new(file.into(), line);
     let mut not_built_in = Vec::new();
     let host = if tree == PILLAR_TREE { &input.pillar_host } else { &input.host };
 

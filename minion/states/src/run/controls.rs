@@ -179,7 +179,8 @@ impl RunContext {
             || self.location.pillar_version == Some(PillarVersion::UNKNOWN);
 
         // The pillar of the run does not decide if it may be old, or if the caller has shaped it.
-        let has_other_environment = self.option("pillarenv") != self.own_pillar_environment();
+        let has_other_environment = self.option("pillarenv") != self.own_pillar_environment()
+            || self.call_saltenv_selects_pillar();
         let overrides = self.pillar_override.borrow().clone();
         let needs_current = (is_delayed && self.remote.is_some())
             || has_other_environment
@@ -316,7 +317,8 @@ fn validity(
 ) -> Option<PillarVersion> {
     let version = location.pillar_version.filter(|version| *version != PillarVersion::UNKNOWN)?;
     let grains = saltern_modules::grains::reported(&context.grains);
-    let inputs = json!([version, grains, settings.options.get("pillarenv")]);
+    let environments = ["pillarenv", "saltenv"].map(|name| settings.options.get(name));
+    let inputs = json!([version, grains, environments]);
     (!settings.local).then(|| PillarVersion::of(inputs.to_string().as_bytes()))
 }
 

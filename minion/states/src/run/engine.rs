@@ -27,7 +27,7 @@ use saltern_wire::catalog::{self, Flag, Runner};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::draw;
 use saltern_wire::pillar::PillarVersion;
-use saltern_wire::{Map, Value};
+use saltern_wire::{Map, Value, master_options};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -108,6 +108,8 @@ pub(super) struct RunContext {
     pub pillar_override: RefCell<Map>,
     /// Whether the call has `mock=True`, so that it calls no state function.
     pub is_mocked: Cell<bool>,
+    /// The call's argument `failhard`, which overrides both the minion's and the cluster's option.
+    pub call_failhard: Cell<Option<bool>>,
     /// The pillar that a master has rendered for this call, once it has been fetched.
     pub master_pillar: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     pub secrets: Arc<KnownSecrets>,
@@ -147,7 +149,7 @@ impl Engine {
     }
 
     /// Creates an engine that runs at `location`, and makes it the current engine of this thread.
-    pub fn at(context: Context, settings: StateSettings, location: RunLocation) -> Self {
+    pub fn at(context: Context, mut settings: StateSettings, location: RunLocation) -> Self {
         let RunLocation { data_dir, root, masters, revisions, .. } = location.clone();
         let root =
             settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
@@ -162,6 +164,15 @@ impl Engine {
             ))),
             Some(_) | None => None,
         };
+
+        // With masters, their setting decides whether the minion's own `saltenv` selects a pillar.
+        let follows_saltenv = settings.options.get("pillarenv_from_saltenv") == Some(&true.into());
+        if remote.is_none()
+            && follows_saltenv
+            && let Some(saltenv) = settings.options.get("saltenv").cloned()
+        {
+            settings.options.entry("pillarenv").or_insert(saltenv);
+        }
 
         // Build the default `opts` that templates see. The configuration overrides them below.
         let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
@@ -206,6 +217,7 @@ impl Engine {
             grains: RefCell::new(Arc::clone(&context.grains)),
             pillar_override: RefCell::default(),
             is_mocked: Cell::default(),
+            call_failhard: Cell::default(),
             master_pillar: RefCell::default(),
             secrets,
             renderer: RefCell::default(),
@@ -311,16 +323,38 @@ impl RunContext {
         Some(result)
     }
 
-    /// Adds the node groups of the job's revisions to the option `nodegroups`.
+    /// Applies the node groups and the options of the job's revisions to the options of the call.
     ///
     /// If the revisions cannot be fetched, neither can the pillar, so the run fails there.
-    fn add_cluster_nodegroups(&self) {
+    fn adopt_master_options(&self) {
         let Some(Ok(revisions)) = self.remote.as_ref().map(|remote| remote.revisions()) else {
             return;
         };
         let mut groups = self.option("nodegroups").as_object().cloned().unwrap_or_default();
         groups.extend(revisions.nodegroups.definitions().clone());
-        self.options.borrow_mut().insert("nodegroups".into(), groups.into());
+
+        let mut options = self.options.borrow_mut();
+        options.insert("nodegroups".into(), groups.into());
+        for key in master_options::adopt(&mut options, &revisions.options) {
+            tracing::warn!(
+                key,
+                "the cluster's setting overrides this key of the minion's configuration; remove \
+                 the key, or change the setting with `saltern config set`"
+            );
+        }
+        options.extend(self.call_failhard.get().map(|flag| ("failhard".to_owned(), flag.into())));
+    }
+
+    /// Returns whether the masters choose the pillar environment by a `saltenv` argument of the
+    /// call, because of the setting `pillarenv_from_saltenv`.
+    pub(super) fn call_saltenv_selects_pillar(&self) -> bool {
+        let own_saltenv = self.settings.options.get("saltenv").cloned().unwrap_or_default();
+        if self.option("saltenv") == own_saltenv || !self.option("pillarenv").is_null() {
+            return false;
+        }
+
+        let revisions = self.remote.as_ref().and_then(|remote| remote.revisions().ok());
+        revisions.is_some_and(|revisions| revisions.options.contains_key("pillarenv_from_saltenv"))
     }
 
     /// Returns the renderer of the state tree. On first use, this fetches the pillar from a master
@@ -332,7 +366,7 @@ impl RunContext {
             return Ok(renderer.clone());
         }
 
-        self.add_cluster_nodegroups();
+        self.adopt_master_options();
         let files = self.files();
         let keep_key_order = false;
         let [grains, pillar, options] =

@@ -10,7 +10,7 @@ use saltern_modules::{
 };
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, from_json, to_json};
-use saltern_sls::top::{self, SlsSelection, TOP_FILE};
+use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::plan::STARTUP_KEYWORD;
@@ -132,7 +132,15 @@ impl Engine {
             options.extend(args.text(name)?.map(|text| (name.to_owned(), text.into())));
         }
 
+        if options.get("pillarenv_from_saltenv") == Some(&true.into())
+            && args.text("pillarenv")?.is_none()
+            && let Some(saltenv) = args.text("saltenv")?
+        {
+            options.insert("pillarenv".into(), saltenv.into());
+        }
+
         reject_ambiguous_test(args)?;
+        self.run_context.call_failhard.set(args.optional_flag("failhard")?);
         for name in ["test", "failhard"] {
             options.extend(args.optional_flag(name)?.map(|flag| (name.to_owned(), flag.into())));
         }
@@ -451,9 +459,7 @@ impl Engine {
         args: &Args,
     ) -> Result<Vec<SlsSelection>, StateRunError> {
         if args.get("mods").is_none() {
-            let state_top = self.run_context.option("state_top");
-            let default_path = state_top.as_str().unwrap_or(TOP_FILE).trim_start_matches('/');
-            let path = args.text("topfn")?.unwrap_or_else(|| default_path.into());
+            let path = args.text("topfn")?.unwrap_or_else(|| top::path(renderer));
             let saltenv = self.run_context.option("saltenv");
             let mut selection =
                 top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;

@@ -41,6 +41,7 @@ impl RunContext {
         let request = PillarRequest {
             job: context.job,
             environment,
+            saltenv: self.option("saltenv").as_str().and_then(|name| name.parse().ok()),
             asked: context.clock.wall_unix_micros(),
             ..PillarRequest::default()
         };
@@ -63,9 +64,11 @@ impl RunContext {
         masters: &dyn Masters,
     ) -> Result<Option<PillarControls>, FunctionError> {
         let environment = self.own_pillar_environment();
+        let saltenv = self.settings.options.get("saltenv");
         let request = PillarRequest {
             environment: environment.as_str().map(Environment::new).transpose().map_err(failed)?,
             asked: self.templates.context.clock.wall_unix_micros(),
+            saltenv: saltenv.and_then(|name| name.as_str()?.parse().ok()),
             controls_only: true,
             ..PillarRequest::default()
         };

@@ -76,7 +76,7 @@ fn the_grain_state_runs_disabled_stops_runs() {
 
 #[test]
 fn options_and_arguments_that_nothing_obeys_are_refused() {
-    for (name, value) in [("whitelist_modules", "[test]"), ("top_file_merging_strategy", "same")] {
+    for (name, value) in [("whitelist_modules", "[test]"), ("master_tops_first", "true")] {
         let sandbox = sandbox_with(&format!("salt_options: {{{name}: {value}}}"), "");
         let option = format!("the option `{name}`");
         sandbox.assert_fails("test.ping", 78, &[&option, "is not supported; remove it"]);

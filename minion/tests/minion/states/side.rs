@@ -8,7 +8,7 @@ use saltern_minion::modules::{Context, Invocation};
 use saltern_pubsub::clock::SystemClock;
 use saltern_sls::compile::High;
 use saltern_sls::data::{self, ValueKind, YamlStyle, from_json, pairs, to_json};
-use saltern_sls::top::{self, SlsSelection, TOP_FILE};
+use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{BASE, Error};
 use saltern_states::{Engine, EnvironmentRoots, StateSettings};
 use saltern_wire::{Map, MinionId, Value};
@@ -229,8 +229,12 @@ impl ComparisonCase {
         let engine = self.engine();
         let renderer = engine.renderer().map_err(error_text)?;
         let selections = match names {
-            [] => top::select(&renderer, TOP_FILE, self.settings.options["saltenv"].as_str())
-                .map_err(error_text)?,
+            [] => top::select(
+                &renderer,
+                &top::path(&renderer),
+                self.settings.options["saltenv"].as_str(),
+            )
+            .map_err(error_text)?,
             _ => names
                 .iter()
                 .map(|sls| SlsSelection {

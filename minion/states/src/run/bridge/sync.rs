@@ -95,7 +95,7 @@ impl RunContext {
             {
                 if !self.settings.salt.bridge {
                     return Err(failed(
-                        SourceLocation { file: path.clone(), line: 1 }.needs_bridge("Python"),
+                        SourceLocation::new(path.clone(), 1).needs_bridge("Python"),
                     ));
                 }
 
