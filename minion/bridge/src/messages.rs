@@ -71,5 +71,6 @@ pub fn parse_state_result(returned: &Value) -> Option<StateResult> {
         warnings: returned["warnings"].as_array().into_iter().flatten().map(to_text).collect(),
         refused: false,
         skip_req: returned["skip_req"] == true,
+        still_reacts: false,
     })
 }

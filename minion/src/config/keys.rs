@@ -218,6 +218,12 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             state_aggregate: bool,
 
+            /// Whether the next state run performs a `watch`, `listen` or `onchanges` reaction that
+            /// failed or never ran. With `false`, such a reaction is forgotten, and enabling a
+            /// running service stands in for its restart, both as in Salt.
+            #[key(Boolean, default = "true")]
+            state_remember_reactions: bool,
+
             /// The absolute path of a directory that file states treat as `/`, for running several
             /// minions on one machine. Commands, packages and services are not confined to it.
             #[key(

@@ -106,6 +106,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("mine_functions", json!(keys.mine_functions)),
         ("mine_interval", json!(keys.mine_interval)),
         ("startup_states", json!(keys.startup_states)),
+        ("state_remember_reactions", json!(keys.state_remember_reactions)),
         ("state_root", json!(keys.state_root)),
         ("saltenv", json!(keys.saltenv)),
         ("pillarenv", json!(keys.pillarenv)),

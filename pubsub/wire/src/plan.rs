@@ -79,6 +79,8 @@ pub enum ChangeCause {
     Triggered,
     /// The state is a command that runs every time.
     Recurring,
+    /// An earlier run made a change, and this state's reaction to it failed or never ran.
+    Owed,
 }
 
 /// The internal keyword argument that marks the job of a minion's [`StartupStates`].
@@ -96,9 +98,10 @@ pub enum StartupStates {
 }
 
 impl ChangeCause {
-    /// Returns whether the host was changed outside of Saltern since the state was last applied.
+    /// Returns whether the host was changed outside of Saltern since the state was last applied,
+    /// or still lacks a reaction to what was applied.
     pub fn is_drift(self) -> bool {
-        matches!(self, Self::Drift | Self::IntendedOverDrift)
+        matches!(self, Self::Drift | Self::IntendedOverDrift | Self::Owed)
     }
 
     /// Returns a short description of the cause for operators.
@@ -109,6 +112,7 @@ impl ChangeCause {
             Self::IntendedOverDrift => "intended, overwrites drift",
             Self::Triggered => "triggered",
             Self::Recurring => "runs every time",
+            Self::Owed => "owed",
         }
     }
 }

@@ -20,6 +20,9 @@ pub struct StateResult {
     pub refused: bool,
     /// Whether `watch` and `onchanges` ignore the changes.
     pub skip_req: bool,
+    /// Whether the changes cannot stand in for the state's reaction to `watch`. For example,
+    /// enabling a running service does not make it read its configuration again.
+    pub still_reacts: bool,
     /// Warnings for the author of the state.
     pub warnings: Vec<String>,
 }
@@ -34,6 +37,7 @@ impl StateResult {
             may_run: false,
             refused: false,
             skip_req: false,
+            still_reacts: false,
             warnings: Vec::new(),
         }
     }

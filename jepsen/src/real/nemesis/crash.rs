@@ -69,7 +69,8 @@ impl Crash {
     /// a failure). `purged_after` is the number of log entries that a master must miss before it
     /// needs a snapshot.
     pub fn for_all_points(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
-        POINTS.iter().map(move |point| {
+        // No workload runs states. The minion's own tests kill a run at each of those points.
+        POINTS.iter().filter(|point| point.program != Program::StateRun).map(move |point| {
             Box::new(Self { point, purged_after, victim: None }) as Box<dyn Nemesis>
         })
     }

@@ -66,6 +66,13 @@ pub struct HostMut(Host);
 #[derive(Default)]
 struct RunEnvironment(RefCell<BTreeMap<String, Option<String>>>);
 
+/// A function that has to succeed before the host is changed.
+pub type BeforeChange = Rc<dyn Fn() -> Result<(), FunctionError>>;
+
+/// The function that [`HostMut::with_before_change`] has installed, if any.
+#[derive(Default)]
+struct ChangeHook(RefCell<Option<BeforeChange>>);
+
 /// A collection that holds at most one value of each type.
 #[derive(Default)]
 struct TypeMap(RefCell<Vec<Rc<dyn Any>>>);
@@ -230,6 +237,16 @@ impl HostMut {
         self.change(|| self.query(program))
     }
 
+    /// Runs `work`, and calls `hook` before each [change](Self::change) that it makes. If `hook`
+    /// fails, that change fails without being made.
+    pub fn with_before_change<T>(&self, hook: BeforeChange, work: impl FnOnce() -> T) -> T {
+        let installed = self.run_data::<ChangeHook>();
+        let previous = installed.0.replace(Some(hook));
+        let result = work();
+        installed.0.replace(previous);
+        result
+    }
+
     /// Runs `work`, which changes the host, and then clears the [cache](Host::cached).
     ///
     /// Fails if `work` fails. If the run was stopped, fails without calling `work`.
@@ -240,6 +257,9 @@ impl HostMut {
         if self.is_stopped() {
             return Err(stopped_error());
         }
+        let hook = self.run_data::<ChangeHook>().0.borrow().clone();
+        hook.map_or(Ok(()), |hook| hook())?;
+
         let result = work();
         self.cached.0.take();
         result

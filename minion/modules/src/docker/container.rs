@@ -71,9 +71,12 @@ pub(super) fn running(host: &Host, args: &Args) -> CheckResult {
 
     match old {
         Some(old) if !needs_replacement => {
-            CheckOutcome::known_change(&subject, "updated", changes, move |host| {
+            // A container that only changes its networks does not read the watched files again.
+            let still_reacts = changes.get("state").is_none();
+            let outcome = CheckOutcome::known_change(&subject, "updated", changes, move |host| {
                 desired.update_in_place(host, &old)
-            })
+            })?;
+            Ok(outcome.map_result(move |result| StateResult { still_reacts, ..result }))
         }
         _ => {
             let verb = if old.is_some() { "replaced" } else { "created" };

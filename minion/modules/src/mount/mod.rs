@@ -18,7 +18,7 @@ use crate::file::{Ownership, absolute_path_arg};
 use crate::validate::checked_line;
 use crate::{
     Access, Args, CheckOutcome, CheckResult, FunctionError, Host, HostMut, Limit, Program,
-    StateFunction, parameters,
+    StateFunction, StateResult, parameters,
 };
 use active::ActiveMount;
 use fstab::FstabEntry;
@@ -164,7 +164,11 @@ fn mounted(host: &Host, args: &Args) -> CheckResult {
     }
 
     let verb = if steps.programs.is_empty() { "configured" } else { "mounted" };
-    CheckOutcome::known_change(name, verb, changes, |host| steps.apply(host))
+
+    // An entry in fstab does not stand in for the remount that `watch` asks for.
+    let still_reacts = steps.programs.is_empty() && args.flag("mount", true)?;
+    let outcome = CheckOutcome::known_change(name, verb, changes, |host| steps.apply(host))?;
+    Ok(outcome.map_result(move |result| StateResult { still_reacts, ..result }))
 }
 
 /// Checks `mount.mounted` after a watched state has changed. The file system is always remounted,

@@ -105,7 +105,12 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
 
     let changes = json!({&name: should_run || new_enabled.is_some()});
     let args = args.clone();
-    CheckOutcome::needs_change(StateResult::new(predicted_comment, changes.clone()), move |host| {
+
+    // A process that keeps running does not read the files that the state watches again.
+    let still_reacts = should_run && current.running;
+    let predicted =
+        StateResult { still_reacts, ..StateResult::new(predicted_comment, changes.clone()) };
+    CheckOutcome::needs_change(predicted, move |host| {
         // Remove the masks. `runtime` is true for the mask that lasts until the next boot, and
         // false for the permanent one.
         for runtime in masks_to_remove {
@@ -130,7 +135,7 @@ fn check_running(host: &Host, args: &Args, should_run: bool) -> CheckResult {
             )));
         }
 
-        Ok(StateResult::new(applied_comment, changes))
+        Ok(StateResult { still_reacts, ..StateResult::new(applied_comment, changes) })
     })
 }
 

@@ -2,6 +2,7 @@
 
 use super::high::{Declaration, StateBody};
 use super::order::Step;
+use super::reaction::Reaction;
 use crate::data::{Value, items, list_of, map_of, pairs, python_str};
 use crate::error::SourceLocation;
 use indexmap::IndexMap;
@@ -62,6 +63,9 @@ pub struct Low {
     /// The `listen` items that refer to no state, each as the index of the listening state, a
     /// module and a target. As in Salt, they fail only at the end of the run.
     pub(crate) missing_listen_targets: Vec<(usize, String, String)>,
+    /// The `watch`, `listen` and `onchanges` relations. They include those of the states that
+    /// [`Low::retain_id`] has removed, because a change makes their reactions due all the same.
+    pub(crate) reactions: BTreeSet<Reaction>,
 }
 
 impl State {

@@ -15,10 +15,13 @@ mod gather;
 mod high;
 mod low;
 mod order;
+mod reaction;
 mod requisite;
 
 pub use high::High;
 pub use low::{Low, State};
 pub(crate) use order::Step;
+pub(crate) use reaction::Reaction;
+pub use reaction::ReactionKind;
 pub(crate) use requisite::Requisite;
 pub use requisite::is_requisite;

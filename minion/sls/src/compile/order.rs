@@ -8,6 +8,7 @@
 
 use super::high::collect_errors;
 use super::low::{Low, State};
+use super::reaction;
 use super::requisite::{REQUISITES, Requisite, StateReference};
 use crate::data::{Value, fnmatch, is_glob, python_str};
 use crate::error::Error;
@@ -72,7 +73,8 @@ impl Low {
 
         let missing_listen_targets = graph.missing_listen_targets();
         let states = graph.states.into_iter().map(Arc::new).collect();
-        Ok(Self { states, steps, listeners, missing_listen_targets })
+        let reactions = reaction::collect(&steps, &listeners);
+        Ok(Self { states, steps, listeners, missing_listen_targets, reactions })
     }
 }
 

@@ -122,6 +122,6 @@ pub(crate) fn is_glob(text: &str) -> bool {
 }
 
 /// Returns whether `name` matches the glob `pattern`, by the rules of Python's `fnmatch`.
-pub(crate) fn fnmatch(pattern: &str, name: &str) -> bool {
+pub fn fnmatch(pattern: &str, name: &str) -> bool {
     if is_glob(pattern) { Glob::new(pattern).matches(name) } else { pattern == name }
 }

@@ -16,15 +16,17 @@
 //! [`Run::detach`].
 
 mod conditions;
+mod owed;
 mod parallel;
 mod replay;
 mod requisites;
 mod slot;
 
 pub use conditions::called_functions;
+pub use owed::OwedReaction;
 pub use parallel::DetachedState;
 
-use crate::compile::{Low, State, Step};
+use crate::compile::{Low, ReactionKind, State, Step};
 use replay::StepReplay;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, StateResult, Value};
@@ -76,6 +78,9 @@ pub struct StateCall {
     pub changed: Option<Vec<Arc<State>>>,
     /// The states that this state lists under `require`.
     pub required: Vec<Arc<State>>,
+    /// The states that have to react if this call changes something. The list is empty unless the
+    /// run [remembers reactions](Run::remember_reactions).
+    pub reactors: Vec<(Arc<State>, ReactionKind)>,
 }
 
 /// The result of performing a [`Call`].
@@ -110,6 +115,11 @@ pub struct FinishedState {
     pub run_number: usize,
     /// Whether the state ran concurrently with the rest of the run.
     pub is_parallel: bool,
+    /// The kinds of reaction that were due and that the state no longer owes, because it has
+    /// succeeded or its own conditions have declined them.
+    pub settled: Vec<ReactionKind>,
+    /// Whether the state had to react to a change of an earlier run.
+    pub was_owed: bool,
 }
 
 /// The options of a state run.
@@ -147,6 +157,10 @@ pub struct Run {
     next_run_number: usize,
     /// The number of states that were detached and have not been attached again.
     detached_count: usize,
+    /// The reactions that earlier runs owe, or `None` if the run does not remember reactions.
+    owed: Option<Vec<OwedReaction>>,
+    /// The index of the listening state, by the index of its copy that performs the reaction.
+    listener_origins: BTreeMap<usize, usize>,
 }
 
 impl Run {
@@ -164,6 +178,8 @@ impl Run {
             finished: Vec::new(),
             next_run_number: 0,
             detached_count: 0,
+            owed: None,
+            listener_origins: BTreeMap::new(),
         }
     }
 
@@ -196,6 +212,8 @@ impl Run {
             };
 
             let commands = replay.commands;
+            let settled = replay.settled;
+            let was_owed = replay.was_owed;
             let run_number = self.next_run_number + replay.attempts.saturating_sub(1);
             self.finish_step(FinishedState {
                 state,
@@ -206,6 +224,8 @@ impl Run {
                 duration: now.saturating_sub(started),
                 run_number,
                 is_parallel: false,
+                settled,
+                was_owed,
             });
         }
     }
@@ -299,20 +319,27 @@ impl Run {
                 duration: Duration::ZERO,
                 run_number: self.next_run_number,
                 is_parallel: false,
+                settled: Vec::new(),
+                was_owed: false,
             });
             self.next_run_number += 1;
         }
     }
 
-    /// Appends a `mod_watch` step for each state that listens to a state that made changes. Each
-    /// listener reacts at most once.
+    /// Appends a `mod_watch` step for each state that listens to a state that made changes, or that
+    /// owes such a reaction. Each listener reacts at most once.
     fn add_listeners(&mut self) {
         self.listening = true;
+        let mut listeners = std::mem::take(&mut self.low.listeners);
+        listeners.retain(|(_, source)| {
+            self.result_of(*source).is_some_and(|source| source.report.has_changes())
+        });
+        let triggered = listeners.into_iter().map(|(listener, _)| listener);
+
         let mut added = BTreeSet::new();
-        for (listener, source) in std::mem::take(&mut self.low.listeners) {
-            if self.result_of(source).is_some_and(|source| source.report.has_changes())
-                && added.insert(listener)
-            {
+        for listener in triggered.chain(self.owed_listeners()) {
+            if added.insert(listener) {
+                self.listener_origins.insert(self.low.states.len(), listener);
                 let mut state = State::clone(&self.low.states[listener]);
                 state.id = format!("listener_{}", state.id);
                 state.function = "mod_watch".into();

@@ -8,7 +8,7 @@
 //! not trigger `failhard`.
 
 use super::{FinishedState, Run};
-use crate::compile::{Low, Requisite, Step};
+use crate::compile::{Low, ReactionKind, Requisite, Step};
 use saltern_wire::StateResult;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,6 +49,7 @@ impl Run {
             steps: vec![step.clone()],
             listeners: Vec::new(),
             missing_listen_targets: Vec::new(),
+            reactions: self.reactions_to(step.state).copied().collect(),
         };
         let mut run = Self::new(low, self.options);
         run.outcomes = std::mem::take(&mut self.outcomes);
@@ -58,6 +59,13 @@ impl Run {
                 run.record_result(*dependency, finished.clone());
             }
         }
+
+        // The new run does not know which other sources have failed, so it must not get their
+        // reactions.
+        let kinds = [ReactionKind::Onchanges, ReactionKind::Watch];
+        let due = kinds.into_iter().flat_map(|kind| self.due_from_earlier_runs(step.state, kind));
+        let due = due.cloned().collect();
+        run.owed = self.owed.is_some().then_some(due);
 
         self.step += 1;
         self.next_run_number += 1;
@@ -78,6 +86,8 @@ impl Run {
             duration: Duration::ZERO,
             run_number,
             is_parallel: true,
+            settled: Vec::new(),
+            was_owed: false,
         };
         let finished = run.and_then(|run| run.result_of(index)).cloned().unwrap_or_else(unfinished);
 

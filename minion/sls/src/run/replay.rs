@@ -7,7 +7,7 @@
 
 use super::requisites::RequisiteVerdict;
 use super::{Call, Outcome, Run, StateCall};
-use crate::compile::{Requisite, State, Step};
+use crate::compile::{ReactionKind, Requisite, State, Step};
 use crate::data::{self, ValueKind, get, python_str, to_json};
 use saltern_wire::{Map, StateResult, Value};
 use std::sync::Arc;
@@ -38,6 +38,10 @@ pub(super) struct StepReplay<'a> {
     pub commands: Vec<String>,
     /// The number of attempts so far, including those of a reaction to `watch`.
     pub attempts: usize,
+    /// The kinds of reaction that the finished step no longer owes.
+    pub settled: Vec<ReactionKind>,
+    /// Whether the finished step had to react to a change of an earlier run.
+    pub was_owed: bool,
     /// Whether a condition (`onlyif`, `unless` or `creates`) skipped the latest attempt.
     skipped: bool,
 }
@@ -52,6 +56,8 @@ impl<'a> StepReplay<'a> {
             outcomes: run.outcomes.iter(),
             commands: Vec::new(),
             attempts: 0,
+            settled: Vec::new(),
+            was_owed: false,
             skipped: false,
         }
     }
@@ -68,12 +74,26 @@ impl<'a> StepReplay<'a> {
             RequisiteVerdict::Run => (self.with_retries(self.run.listening.then_some(&[]))?, true),
             // Watched states have changed. Run the state normally first, and then its `mod_watch`.
             RequisiteVerdict::React(changed) => match self.with_retries(None)? {
+                // Some changes, such as enabling a running service, do not replace the reaction.
+                own if own.still_reacts && !own.is_failure() && self.run.owed.is_some() => {
+                    (combine(own, self.with_retries(Some(&changed))?), true)
+                }
                 // A state that made changes itself, such as a service that was just started, does
                 // not need to react. Neither does a state that a condition skipped.
                 report if report.has_changes() || self.skipped => (report, true),
                 _ => (self.with_retries(Some(&changed))?, true),
             },
         };
+
+        // A reaction stays due if it has failed, or if a failure has kept it from running.
+        let is_blocked = !ran && self.run.has_failed_dependency(self.step);
+        if report.result == Some(true) && !is_blocked && !self.is_dry_run() {
+            self.settled = self.run.due_kinds(self.step);
+        }
+        if !is_blocked && let Some(line) = self.run.owed_comment(self.step) {
+            self.was_owed = true;
+            report.comment = format!("{}\n{line}", report.comment).trim_start().into();
+        }
 
         // In a dry run, flag a successful result that could be different in a real run.
         if self.run.options.test {
@@ -233,10 +253,21 @@ impl<'a> StepReplay<'a> {
                 let state = self.state.clone();
                 let test = self.is_dry_run();
                 let changed = changed.map(Vec::from);
-                Err(Halt::NeedsCall(
-                    Call::State(StateCall { state, arguments, test, changed, required }).into(),
-                ))
+                let reactors = self.run.reactors_at(self.step.state);
+                let call = StateCall { state, arguments, test, changed, required, reactors };
+                Err(Halt::NeedsCall(Call::State(call).into()))
             }
         }
     }
+}
+
+/// Returns the result of a state whose `own` function and whose `reaction` to `watch` have both
+/// run.
+fn combine(own: StateResult, mut reaction: StateResult) -> StateResult {
+    let mut changes = own.changes.as_object().cloned().unwrap_or_default();
+    changes.extend(reaction.changes.as_object().cloned().unwrap_or_default());
+    reaction.changes = changes.into();
+    reaction.comment = format!("{}\n{}", own.comment, reaction.comment);
+    reaction.warnings.extend(own.warnings);
+    reaction
 }

@@ -5,7 +5,7 @@ use crate::compile::Requisite::{
     self, Onchanges, OnchangesAny, Onfail, OnfailAll, OnfailAny, Prereq, Require, RequireAny,
     Watch, WatchAny,
 };
-use crate::compile::{State, Step};
+use crate::compile::{ReactionKind, State, Step};
 use saltern_wire::StateResult;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,10 +57,14 @@ impl Run {
             return RequisiteVerdict::Skip(self.blocked_result(step));
         }
 
-        // A triggering state can suppress its dependents by setting `skip_req`.
+        // A triggering state can suppress its dependents by setting `skip_req`. That does not
+        // cancel the reaction to an earlier change.
+        let owed = |kind| self.due_from_earlier_runs(step.state, kind);
+        let owes_onchanges = owed(ReactionKind::Onchanges).next().is_some();
         if dependencies(&[Onchanges, OnchangesAny, Prereq])
             .iter()
             .any(|other| changed(other) && other.report.skip_req)
+            && !owes_onchanges
         {
             return skip("State was not run because requisites were skipped by another state");
         }
@@ -90,7 +94,7 @@ impl Run {
             return skip("State was not run because onfail req did not change");
         }
 
-        if none_meet(&[Onchanges, OnchangesAny], &changed) {
+        if none_meet(&[Onchanges, OnchangesAny], &changed) && !owes_onchanges {
             return skip("State was not run because none of the onchanges reqs changed");
         }
 
@@ -98,12 +102,38 @@ impl Run {
         let watched = dependencies(&[Watch, WatchAny])
             .into_iter()
             .filter(|other| changed(other) && !other.report.skip_req);
-        let watched: Vec<_> = watched.map(|other| other.state.clone()).collect();
-        if watched.is_empty() || step.is_dry_run {
+        let mut watched: Vec<_> = watched.map(|other| other.state.clone()).collect();
+        let owes_watch = owed(ReactionKind::Watch).next().is_some();
+        for source in owed(ReactionKind::Watch).filter_map(|owed| owed.source) {
+            let source = &self.low.states[source];
+            if !watched.iter().any(|other| Arc::ptr_eq(other, source)) {
+                watched.push(Arc::clone(source));
+            }
+        }
+
+        if (watched.is_empty() && !owes_watch) || step.is_dry_run {
             RequisiteVerdict::Run
         } else {
             RequisiteVerdict::React(watched)
         }
+    }
+
+    /// Returns whether a change of this run has made a reaction of this `kind` due in `step`.
+    pub(super) fn is_triggered(&self, step: &Step, kind: ReactionKind) -> bool {
+        let requisites = match kind {
+            ReactionKind::Onchanges => [Onchanges, OnchangesAny],
+            ReactionKind::Watch => [Watch, WatchAny],
+            ReactionKind::Listen => return self.listening,
+        };
+        self.finished_dependencies(step, &requisites).iter().any(|other| {
+            other.report.has_changes() && !other.report.is_failure() && !other.report.skip_req
+        })
+    }
+
+    /// Returns whether a state that `step` needs or reacts to has failed.
+    pub(super) fn has_failed_dependency(&self, step: &Step) -> bool {
+        let kinds = [Require, RequireAny, Watch, WatchAny, Onchanges, OnchangesAny, Prereq];
+        self.finished_dependencies(step, &kinds).iter().any(|other| other.report.is_failure())
     }
 
     /// Returns whether a state that could trigger `step` through `onchanges`, `watch` or `prereq`

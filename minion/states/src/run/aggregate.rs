@@ -5,7 +5,8 @@
 //! Each state still runs on its own afterwards. A wrong name therefore fails only its own state,
 //! and each state reports its own packages, so that `watch` works as usual.
 
-use saltern_modules::{HostMut, find_state};
+use super::engine::Engine;
+use saltern_modules::find_state;
 use saltern_sls::compile::{State, is_requisite};
 use saltern_sls::data::python_str;
 use saltern_sls::run::Run;
@@ -26,7 +27,7 @@ impl Aggregate {
     /// earlier transaction are unreported.
     ///
     /// `by_default` is the option `state_aggregate`, which applies to states without the argument.
-    pub(super) fn install(&mut self, host: &HostMut, run: &Run, by_default: bool) {
+    pub(super) fn install(&mut self, engine: &Engine, run: &Run, by_default: bool) {
         // `self.0` holds the unreported changes of the last transaction, by state tag.
         if !self.0.is_empty() {
             return;
@@ -44,14 +45,15 @@ impl Aggregate {
         // Install all their packages at once, then assign each change to its state.
         let all_packages: Value = group.iter().flat_map(|(_, names)| names.clone()).collect();
         let dry_run = false;
-        let report = function.run(
-            host,
-            &Map::from_iter([
-                ("name".into(), all_packages[0].clone()),
-                ("pkgs".into(), all_packages),
-            ]),
-            dry_run,
-        );
+        let arguments = Map::from_iter([
+            ("name".into(), all_packages[0].clone()),
+            ("pkgs".into(), all_packages),
+        ]);
+        let states = run.upcoming().take(group.len());
+        let promises: Vec<_> =
+            states.map(|state| engine.promise(state, &run.reactors_of(state))).collect();
+        let report =
+            engine.with_promises(&promises, || function.run(&engine.host, &arguments, dry_run));
         self.0 = group.iter().map(|(tag, _)| (tag.clone(), Map::new())).collect();
 
         for (package, change) in report.changes.as_object().into_iter().flatten() {
@@ -61,6 +63,11 @@ impl Aggregate {
                 .find(|(_, names)| names.contains(package))
                 .map_or(first_tag, |(tag, _)| tag);
             self.0.entry(owner.clone()).or_default().insert(package.clone(), change.clone());
+        }
+
+        for ((tag, _), promise) in group.iter().zip(&promises) {
+            let changes = self.0.get(tag).cloned().unwrap_or_default();
+            engine.review_promise(promise, &StateResult::new("", changes));
         }
     }
 

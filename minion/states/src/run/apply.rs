@@ -55,13 +55,18 @@ impl Engine {
         let started_at = self.run_context.templates.now();
 
         let mut run = Run::new(low, StateRunOptions { test, failhard, mock });
+        self.load_owed_reactions(&mut run, test);
         let mut last_progress = String::new();
         let mut saved = 0;
+        let mut cleared = 0;
         let mut aggregate = Aggregate::default();
         let mut parallel = ParallelStates::default();
         loop {
             parallel.collect(self, &mut run, observer);
             let next = run.next(clock.monotonic().saturating_sub(started));
+
+            self.clear_owed_reactions(&run.finished()[cleared..]);
+            cleared = run.finished().len();
 
             // The run may be killed while it waits for a parallel state, too.
             if !test && (next.is_some() || !parallel.is_empty()) {
@@ -120,7 +125,7 @@ impl Engine {
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
             if !test && !mock && !failhard && !has_global_conditions && !observer.is_guarded() {
-                aggregate.install(&self.host, &run, aggregate_by_default);
+                aggregate.install(self, &run, aggregate_by_default);
             }
 
             // Perform the call and pass its outcome back to the state engine.
@@ -271,11 +276,19 @@ impl Engine {
     pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let reloads_grains = !call.test && call.state.flag("reload_grains") == Some(true);
-        let report = if self.is_bridged(&call.state) {
-            self.call_state_in_salt(call)
-        } else {
-            self.call_built_in(call)
-        }?;
+
+        // The reactions to a change are recorded before it is made.
+        let reactors = if call.test { &[] } else { call.reactors.as_slice() };
+        let promise = self.promise(&call.state, reactors);
+        let report = self.with_promises(std::slice::from_ref(&promise), || {
+            if self.is_bridged(&call.state) {
+                self.call_state_in_salt(call)
+            } else {
+                self.call_built_in(call)
+            }
+        })?;
+        self.review_promise(&promise, &report);
+
         if reloads_grains {
             self.run_context.reload_grains()?;
         }
@@ -291,7 +304,7 @@ impl Engine {
     /// Fails if the function has no watch handler but needs one.
     fn call_built_in(
         &self,
-        StateCall { state, arguments, test, changed, required }: StateCall,
+        StateCall { state, arguments, test, changed, required, .. }: StateCall,
     ) -> Result<StateResult, FunctionError> {
         // For a listener, `state.function` is `mod_watch`. The chunk still has the function with
         // which the state was declared.

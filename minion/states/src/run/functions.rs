@@ -100,6 +100,8 @@ impl Engine {
             Some("disable") => self.set_disabled(&args, true),
             Some("enable") => self.set_disabled(&args, false),
             Some("list_disabled") => Ok(self.list_disabled().into()),
+            Some("list_owed") => self.list_owed(),
+            Some("dismiss_owed") => self.dismiss_owed(&args),
             Some("request") => self.request(&args),
             Some("check_request") => self.check_request(&args),
             Some("clear_request") => self.clear_request(&args),

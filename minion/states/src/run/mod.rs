@@ -12,7 +12,7 @@
 //! The agent can therefore restart during the run, and retains none of the run's memory.
 //!
 //! A killed run is not resumed. The next run starts from the beginning, and finds that the
-//! completed states need no change.
+//! completed states need no change. It also performs the reactions that the killed run still owed.
 
 mod aggregate;
 mod apply;
@@ -27,6 +27,7 @@ mod functions;
 mod grains;
 mod limits;
 mod lock;
+mod owed;
 mod parallel;
 mod partial;
 mod pillar;

@@ -128,7 +128,7 @@ impl StateSummary {
     }
 
     /// Returns whether the state would make a change because the host was modified since the state
-    /// was last applied.
+    /// was last applied, or because the state owes a reaction.
     pub fn is_drift(&self) -> bool {
         self.cause.is_some_and(ChangeCause::is_drift)
     }

@@ -144,6 +144,7 @@ fn shadow_mode_allows_only_these_functions_besides_the_strictly_read_only_ones()
         saltutil.sync_serializers saltutil.sync_states saltutil.sync_utils slsutil.boolstr
         slsutil.deserialize slsutil.dir_exists slsutil.file_exists slsutil.findup slsutil.merge
         slsutil.merge_all slsutil.path_exists slsutil.serialize slsutil.update state.list_disabled
+        state.list_owed
         state.plan state.running state.shadow state.show_highstate state.show_low_sls
         state.show_lowstate state.show_sls state.show_states state.show_top state.test
     ";

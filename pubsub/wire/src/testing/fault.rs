@@ -51,6 +51,9 @@ pub enum Program {
     Minion,
     /// The supervisor of one job, a process of `saltern-minion`.
     Supervisor,
+    /// A process of `saltern-minion` that runs states. Its points are armed through the
+    /// environment.
+    StateRun,
 }
 
 const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
@@ -58,8 +61,8 @@ const fn point(name: &'static str, program: Program, fallible: bool) -> Point {
 }
 
 /// All fault points: the named places at which a test can make a program die, sleep or fail.
-pub const POINTS: [Point; 31] = {
-    use Program::{Master, Minion, Supervisor};
+pub const POINTS: [Point; 36] = {
+    use Program::{Master, Minion, StateRun, Supervisor};
 
     [
         point("log.append.before", Master, true),
@@ -93,6 +96,11 @@ pub const POINTS: [Point; 31] = {
         point("job.run.after", Supervisor, false),
         point("outbox.rename.before", Supervisor, true),
         point("outbox.rename.after", Supervisor, false),
+        point("state.record.before", StateRun, true),
+        point("state.record.after", StateRun, false),
+        point("state.change.after", StateRun, false),
+        point("state.clear.before", StateRun, false),
+        point("state.clear.after", StateRun, false),
     ]
 };
 

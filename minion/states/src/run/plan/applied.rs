@@ -142,6 +142,9 @@ impl AppliedRecord {
         observed: &StateObservation,
     ) -> Option<ChangeCause> {
         let FinishedState { state, report, .. } = finished;
+        if finished.was_owed && !report.is_failure() {
+            return Some(ChangeCause::Owed);
+        }
         if !would_change(report) {
             return None;
         }

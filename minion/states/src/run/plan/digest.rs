@@ -13,10 +13,10 @@ use std::path::Path;
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// A keyed hash. 64 bits are enough, because a search for collisions needs the key.
-pub(super) type Digest = u64;
+pub(in crate::run) type Digest = u64;
 
 /// The minion's secret key for computing digests.
-pub(super) struct DigestKey([u8; 32]);
+pub(in crate::run) struct DigestKey([u8; 32]);
 
 impl DigestKey {
     /// Derives the key from the minion's private key in `data_dir`.
@@ -34,7 +34,7 @@ impl DigestKey {
     }
 
     /// Returns the digest of `value` as JSON text.
-    pub(super) fn digest_value(&self, value: &Value) -> Digest {
+    pub(in crate::run) fn digest_value(&self, value: &Value) -> Digest {
         self.digest_bytes(value.to_string())
     }
 

@@ -18,12 +18,13 @@ mod guard;
 mod inputs;
 mod removals;
 
+pub(super) use digest::Digest;
 pub(super) use inputs::RecordingTree;
 
 use super::engine::Engine;
 use super::lock::RunLock;
 use applied::AppliedRecord;
-use digest::{Digest, DigestKey};
+use digest::DigestKey;
 use guard::{Guard, PlanStateHash};
 use inputs::Inputs;
 use removals::Removals;
@@ -254,7 +255,7 @@ impl Engine {
     }
 
     /// Returns this minion's key for computing digests.
-    fn digest_key(&self) -> &DigestKey {
+    pub(super) fn digest_key(&self) -> &DigestKey {
         &self.tree.key
     }
 }

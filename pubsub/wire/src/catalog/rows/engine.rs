@@ -223,6 +223,12 @@ pub(super) const ROWS: &[Entry] = &[
         flags: &[Flag::NeedsRevisions],
     },
     Entry {
+        name: "state.dismiss_owed",
+        parameters: parameters!("states: any"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
         name: "state.enable",
         parameters: parameters!("states: any"),
         runner: Runner::Engine,
@@ -261,6 +267,12 @@ pub(super) const ROWS: &[Entry] = &[
     },
     Entry {
         name: "state.list_disabled",
+        parameters: &[],
+        runner: Runner::Engine,
+        flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "state.list_owed",
         parameters: &[],
         runner: Runner::Engine,
         flags: &[Flag::AllowedInShadow, Flag::NeedsRevisions],

@@ -1,0 +1,498 @@
+//! The record of the reactions that this host owes (ADR 68).
+//!
+//! A change makes the `watch`, `listen` and `onchanges` reactions to it due. Salt knows this only
+//! until the run ends, so a restart that fails or never starts is forgotten. Here, it stays in a
+//! file until a run has performed it or an operator has dismissed it.
+//!
+//! ```text
+//!   check ── record ── change ── … ── reaction ── clear
+//!              └── withdrawn again if the state reports no change
+//! ```
+//!
+//! **Invariants.** A reaction is synced to disk before its source changes the host, and is cleared
+//! only after it has succeeded. A crash can therefore repeat a reaction, but cannot lose one. A
+//! built-in state that needs no change writes nothing. The file has no arguments of states, and its
+//! IDs and names are masked.
+
+use super::engine::{Engine, failed};
+use super::lock::RunLock;
+use super::plan::Digest;
+use saltern_modules::{Args, FunctionError, FunctionResult, find_state};
+use saltern_sls::compile::{ReactionKind, State};
+use saltern_sls::data::{fnmatch, python_str};
+use saltern_sls::run::{FinishedState, OwedReaction, Run};
+use saltern_wire::{StateResult, Value, fault_point};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::cell::{OnceCell, RefCell};
+use std::fs::File;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The name of the record's file in the data directory.
+const FILE: &str = "states.owed";
+
+/// The option that turns the record off if it is `false`.
+const OPTION: &str = "state_remember_reactions";
+
+/// The maximum number of states that owe a reaction. Without a limit, states that leave the tree
+/// would accumulate forever. The oldest entry is dropped first.
+const REACTORS_MAX: usize = 1000;
+
+/// The maximum number of changes that are recorded for one reaction. It exceeds the number of
+/// parallel states, so a full list always has a change that will not be withdrawn.
+const CHANGES_MAX: usize = 100;
+
+/// The maximum number of characters that are stored of an ID or a name.
+const LABEL_CHARS_MAX: usize = 200;
+
+/// A state that owes a reaction, with the changes that it has not reacted to.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Entry {
+    reactor: StateLabel,
+    /// The time of the first change, in RFC 3339 format.
+    since: String,
+    changes: Vec<Change>,
+}
+
+/// A change that awaits a reaction.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Change {
+    kind: ReactionKind,
+    /// The [`StateLabel::key`] of the state that made the change.
+    source: Digest,
+    source_id: String,
+}
+
+/// The description by which later runs and operators recognise a state.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct StateLabel {
+    /// The digest of the state's module, ID and name.
+    key: Digest,
+    /// The digest of the state's module and name.
+    resource: Digest,
+    module: String,
+    function: String,
+    id: String,
+    /// The state's name, or `None` if it is a command line or the state sets `no_log`.
+    name: Option<String>,
+    sls: String,
+}
+
+/// The reactions that one call of a state function may make due.
+pub(super) struct Promise {
+    /// One entry for each reaction, with one change.
+    entries: Vec<Entry>,
+    /// The outcome of recording the entries, once that has been tried.
+    outcome: OnceCell<Result<(), String>>,
+    /// The entries that the record did not have before.
+    added: RefCell<Vec<Entry>>,
+}
+
+impl Engine {
+    /// Passes the reactions that earlier runs owe to `run`, unless the option turns this off.
+    /// `test` is whether the run must write nothing.
+    pub(super) fn load_owed_reactions(&self, run: &mut Run, test: bool) {
+        if !self.remembers_reactions() {
+            return;
+        }
+
+        let entries = load(&self.data_dir).unwrap_or_else(|error| {
+            tracing::warn!("{}", record_error(&self.data_dir, &error));
+            Vec::new()
+        });
+        if entries.is_empty() {
+            run.remember_reactions(Vec::new());
+            return;
+        }
+
+        let labels: Vec<StateLabel> = run.states().iter().map(|state| self.label(state)).collect();
+        let mut owed = Vec::new();
+        let mut edited = Vec::new();
+        for entry in entries {
+            let Some(reactor) = entry.find_reactor(run, &labels) else { continue };
+            let current = entry.adapted(&labels[reactor], &run.sources_of(reactor));
+            owed.extend(current.changes.iter().map(|change| OwedReaction {
+                reactor,
+                kind: change.kind,
+                source: change.find_source(&labels),
+                source_id: change.source_id.clone(),
+            }));
+            if current != entry {
+                edited.push((entry.reactor.key, current));
+            }
+        }
+        run.remember_reactions(owed);
+
+        // File each entry under its state as the tree now declares it, so that it can be cleared.
+        if !test && !edited.is_empty() {
+            self.update_or_warn(|entries| {
+                for (old_key, current) in &edited {
+                    entries.retain(|entry| entry.reactor.key != *old_key);
+                    add(entries, current);
+                }
+            });
+        }
+    }
+
+    /// Returns the reactions that a change of `source` makes due, without recording them yet.
+    pub(super) fn promise(
+        &self,
+        source: &State,
+        reactors: &[(Arc<State>, ReactionKind)],
+    ) -> Rc<Promise> {
+        let mut entries = Vec::new();
+        for (reactor, kind) in reactors {
+            // A state without a `mod_watch` could never pay such a debt.
+            let can_react = *kind == ReactionKind::Onchanges
+                || self.is_bridged(reactor)
+                || find_state(&reactor.full_function()).is_some_and(|own| own.watch.is_some());
+            if can_react {
+                let source = self.label(source);
+                entries.push(Entry {
+                    reactor: self.label(reactor),
+                    since: self.wall_time(),
+                    changes: vec![Change { kind: *kind, source: source.key, source_id: source.id }],
+                });
+            }
+        }
+
+        Rc::new(Promise { entries, outcome: OnceCell::new(), added: RefCell::default() })
+    }
+
+    /// Runs `work`, and records `promises` before it first changes the host. If they cannot be
+    /// recorded, each of its changes fails.
+    pub(super) fn with_promises<T>(&self, promises: &[Rc<Promise>], work: impl FnOnce() -> T) -> T {
+        if promises.iter().all(|promise| promise.entries.is_empty()) {
+            return work();
+        }
+
+        let hooked = promises.to_vec();
+        let data_dir = self.data_dir.clone();
+        let result = self.host.with_before_change(
+            Rc::new(move || hooked.iter().try_for_each(|promise| promise.record(&data_dir))),
+            work,
+        );
+        fault_point!("state.change.after");
+        result
+    }
+
+    /// Withdraws the reactions of `promise` that the source's `report` does not call for. A stopped
+    /// state may have changed more than it reports, so its reactions stay.
+    pub(super) fn review_promise(&self, promise: &Promise, report: &StateResult) {
+        if self.host.is_stopped() {
+            return;
+        }
+
+        // As in Salt, `skip_req` hides a change from `watch` and `onchanges`, but not from
+        // `listen`.
+        let is_needless = |change: &Change| {
+            !report.has_changes() || (report.skip_req && change.kind != ReactionKind::Listen)
+        };
+        let mut needless = promise.added.take();
+        needless.retain(|entry| entry.changes.iter().all(is_needless));
+        if needless.is_empty() {
+            return;
+        }
+
+        self.update_or_warn(|entries| {
+            for withdrawn in &needless {
+                let key = withdrawn.reactor.key;
+                remove(entries, key, |change| withdrawn.changes.contains(change));
+            }
+        });
+    }
+
+    /// Clears the reactions that the `finished` states of a real run have performed.
+    pub(super) fn clear_owed_reactions(&self, finished: &[FinishedState]) {
+        for finished in finished.iter().filter(|finished| !finished.settled.is_empty()) {
+            fault_point!("state.clear.before");
+            let key = self.label(&finished.state).key;
+            self.update_or_warn(|entries| {
+                remove(entries, key, |change| finished.settled.contains(&change.kind));
+            });
+            fault_point!("state.clear.after");
+        }
+    }
+
+    /// Implements `state.list_owed`. Fails if the record cannot be read.
+    pub(super) fn list_owed(&self) -> FunctionResult {
+        let entries =
+            load(&self.data_dir).map_err(|error| failed(record_error(&self.data_dir, &error)))?;
+        Ok(json!({"owed": entries.iter().map(Entry::describe).collect::<Value>()}).into())
+    }
+
+    /// Implements `state.dismiss_owed`: forgets the reactions of the states whose ID or name
+    /// matches one of the globs in the argument `states`.
+    ///
+    /// Fails if a state run is in progress, or if the record cannot be changed.
+    pub(super) fn dismiss_owed(&self, args: &Args) -> FunctionResult {
+        let globs = args.texts("states")?;
+        let is_dismissed = |entry: &mut Entry| {
+            let StateLabel { id, name, .. } = &entry.reactor;
+            let mut texts = name.iter().chain([id]);
+            texts.any(|text| globs.iter().any(|glob| glob == text || fnmatch(glob, text)))
+        };
+
+        // A run in progress has already read the record, and would perform the reaction anyway.
+        let queue = false;
+        let _lock = RunLock::acquire(&self.data_dir, &self.host, "dismiss_owed", queue)?;
+        let mut dismissed = Vec::new();
+        update(&self.data_dir, |entries| dismissed.extend(entries.extract_if(.., is_dismissed)))
+            .map_err(|error| failed(record_error(&self.data_dir, &error)))?;
+
+        Ok(json!({"dismissed": dismissed.iter().map(Entry::describe).collect::<Value>()}).into())
+    }
+
+    /// Returns whether this run uses the record. A mock run calls no function, so it can neither
+    /// make a reaction due nor perform one.
+    fn remembers_reactions(&self) -> bool {
+        self.run_context.option(OPTION) != false && !self.run_context.is_mocked.get()
+    }
+
+    /// Describes `state` without its secrets. A reaction to `listen` gets the label of the
+    /// listening state.
+    fn label(&self, state: &State) -> StateLabel {
+        let declared = |key: &str| state.chunk.get(key).map(python_str).unwrap_or_default();
+        let masked = |text: &str| -> String {
+            self.run_context.secrets.mask(text).chars().take(LABEL_CHARS_MAX).collect()
+        };
+        let id = declared("__id__");
+        let hides_name = state.module == "cmd" || state.flag("no_log") == Some(true);
+
+        StateLabel {
+            key: self.digest_key().digest_value(&json!([state.module, id, state.name])),
+            resource: self.digest_key().digest_value(&json!([state.module, state.name])),
+            module: state.module.clone(),
+            function: declared("fun"),
+            id: masked(&id),
+            name: (!hides_name).then(|| masked(&state.name)),
+            sls: state.sls.clone(),
+        }
+    }
+
+    /// Returns the current time in RFC 3339 format, in whole seconds.
+    fn wall_time(&self) -> String {
+        let seconds = self.host.context.clock.wall_unix_micros() / 1_000_000;
+        let seconds = i64::try_from(seconds).unwrap_or_default();
+        jiff::Timestamp::from_second(seconds).unwrap_or_default().to_string()
+    }
+
+    /// Applies `edit` to the record. An error is only logged, because it can at most repeat a
+    /// reaction.
+    fn update_or_warn(&self, edit: impl FnOnce(&mut Vec<Entry>)) {
+        if let Err(error) = update(&self.data_dir, edit) {
+            tracing::warn!("{}", record_error(&self.data_dir, &error));
+        }
+    }
+}
+
+impl Promise {
+    /// Adds the reactions to the record in `data_dir`, and syncs it. Later calls only repeat the
+    /// outcome of the first.
+    fn record(&self, data_dir: &Path) -> Result<(), FunctionError> {
+        let outcome = self.outcome.get_or_init(|| {
+            fault_point!("state.record.before", cause => return Err(cause));
+            update(data_dir, |entries| {
+                for entry in &self.entries {
+                    if add(entries, entry) {
+                        self.added.borrow_mut().push(entry.clone());
+                    }
+                }
+            })
+            .map_err(|error| record_error(data_dir, &error))?;
+            fault_point!("state.record.after");
+            Ok(())
+        });
+        outcome.clone().map_err(FunctionError::Failed)
+    }
+}
+
+impl Change {
+    /// Returns the position of the state that made the change among `labels`. Its name may have
+    /// been edited since.
+    fn find_source(&self, labels: &[StateLabel]) -> Option<usize> {
+        let exact = labels.iter().position(|label| label.key == self.source);
+        exact.or_else(|| labels.iter().position(|label| label.id == self.source_id))
+    }
+}
+
+impl Entry {
+    /// Returns the position of the reacting state among the states of `run`, which have these
+    /// `labels`.
+    ///
+    /// A failed reaction is often fixed by editing its state. The state is therefore also
+    /// recognised if only its ID or only its name has changed, provided that it still reacts to one
+    /// of the changes.
+    fn find_reactor(&self, run: &Run, labels: &[StateLabel]) -> Option<usize> {
+        if let Some(exact) = labels.iter().position(|label| label.key == self.reactor.key) {
+            return Some(exact);
+        }
+
+        let StateLabel { resource, module, id, .. } = &self.reactor;
+        let has_same_id = |label: &StateLabel| label.module == *module && label.id == *id;
+
+        // The states of a `names` list share their ID, so it does not identify one of them.
+        let is_id_unique = labels.iter().filter(|label| has_same_id(label)).count() == 1;
+        let is_recorded = |source: &StateLabel| {
+            let mut changes = self.changes.iter();
+            changes.any(|change| change.source == source.key || change.source_id == source.id)
+        };
+
+        (0..labels.len()).find(|position| {
+            let label = &labels[*position];
+            (label.resource == *resource || (is_id_unique && has_same_id(label)))
+                && run.sources_of(*position).iter().any(|(source, _)| is_recorded(&labels[*source]))
+        })
+    }
+
+    /// Returns this entry for the state `reactor`, which now reacts to `sources`. If the state has
+    /// switched to another requisite, the entry follows.
+    fn adapted(&self, reactor: &StateLabel, sources: &[(usize, ReactionKind)]) -> Self {
+        let mut adapted = Self { reactor: reactor.clone(), ..self.clone() };
+        for change in &mut adapted.changes {
+            if let Some((_, current)) = sources.first()
+                && sources.iter().all(|(_, kind)| *kind != change.kind)
+            {
+                change.kind = *current;
+            }
+        }
+        adapted
+    }
+
+    /// Returns the entry as `state.list_owed` shows it.
+    fn describe(&self) -> Value {
+        let StateLabel { module, function, id, name, sls, .. } = &self.reactor;
+        let changes = self.changes.iter();
+        let changes =
+            changes.map(|change| json!({"id": change.source_id, "requisite": change.kind}));
+        json!({
+            "id": id,
+            "function": format!("{module}.{function}"),
+            "name": name,
+            "sls": sls,
+            "since": self.since,
+            "changes": changes.collect::<Value>(),
+        })
+    }
+}
+
+/// Adds the changes of `new` to `entries`. Returns whether one of them was not there before.
+fn add(entries: &mut Vec<Entry>, new: &Entry) -> bool {
+    let Some(entry) = entries.iter_mut().find(|entry| entry.reactor.key == new.reactor.key) else {
+        if entries.len() >= REACTORS_MAX {
+            let id = entries.remove(0).reactor.id;
+            tracing::warn!(
+                id,
+                "too many reactions are owed, so the oldest is forgotten; see \
+                                state.list_owed"
+            );
+        }
+        entries.push(new.clone());
+        return true;
+    };
+
+    let count_before = entry.changes.len();
+    for change in &new.changes {
+        let count = entry.changes.iter().filter(|other| other.kind == change.kind).count();
+        if count < CHANGES_MAX && !entry.changes.contains(change) {
+            entry.changes.push(change.clone());
+        }
+    }
+    entry.changes.len() > count_before
+}
+
+/// Removes the changes for which `is_done` holds from the entry of the state `reactor`, and the
+/// entry if that leaves it empty.
+fn remove(entries: &mut Vec<Entry>, reactor: Digest, is_done: impl Fn(&Change) -> bool) {
+    for entry in entries.iter_mut().filter(|entry| entry.reactor.key == reactor) {
+        entry.changes.retain(|change| !is_done(change));
+    }
+    entries.retain(|entry| !entry.changes.is_empty());
+}
+
+/// Reads the record from `data_dir`, with its oldest entry first. A missing file has no entries.
+fn load(data_dir: &Path) -> io::Result<Vec<Entry>> {
+    match std::fs::read(data_dir.join(FILE)) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Applies `edit` to the record in `data_dir`, and returns once the result is synced.
+fn update(data_dir: &Path, edit: impl FnOnce(&mut Vec<Entry>)) -> io::Result<()> {
+    // Parallel states and concurrent runs share the record.
+    std::fs::create_dir_all(data_dir)?;
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let lock = options.open(data_dir.join(format!("{FILE}.lock")))?;
+    lock.lock()?;
+
+    let before = load(data_dir)?;
+    let mut entries = before.clone();
+    edit(&mut entries);
+
+    // Removing the file needs no space, so the last reaction can be cleared on a full disk.
+    let path = data_dir.join(FILE);
+    if entries != before && entries.is_empty() {
+        std::fs::remove_file(path)?;
+    } else if entries != before {
+        let temp_path = data_dir.join(format!("{FILE}.new"));
+        let mut file = options.open(&temp_path)?;
+        file.write_all(&serde_json::to_vec(&entries)?)?;
+        file.sync_data()?;
+        std::fs::rename(temp_path, path)?;
+    }
+
+    // Sync an unchanged record too, because a run may have been killed right after its rename.
+    File::open(data_dir)?.sync_all()
+}
+
+/// Returns the message for an `error` in reading or writing the record.
+fn record_error(data_dir: &Path, error: &io::Error) -> String {
+    format!(
+        "cannot use the record of owed reactions, {}: {error}; check that the disk has space, or \
+         remove the file if it is damaged",
+        data_dir.join(FILE).display()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(key: Digest, source: Digest) -> Entry {
+        let text = String::new;
+        Entry {
+            reactor: StateLabel {
+                key,
+                resource: key,
+                module: text(),
+                function: text(),
+                id: text(),
+                name: None,
+                sls: text(),
+            },
+            since: text(),
+            changes: vec![Change { kind: ReactionKind::Watch, source, source_id: text() }],
+        }
+    }
+
+    #[test]
+    fn the_record_is_bounded() {
+        let mut entries = Vec::new();
+
+        for number in 0..2000 {
+            add(&mut entries, &entry(number, 0));
+            add(&mut entries, &entry(1999, number));
+        }
+
+        assert_eq!(entries.len(), REACTORS_MAX);
+        assert!(entries.iter().all(|entry| entry.changes.len() <= CHANGES_MAX));
+        assert!(entries.iter().any(|entry| entry.reactor.key == 1998));
+    }
+}
