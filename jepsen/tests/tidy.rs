@@ -22,6 +22,7 @@ use tidy::source::{File, contains_word, repository, strip_comments_and_literals,
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-config-loader", "pubsub/config-loader", 2),
+    ("saltern-salt-config", "pubsub/salt-config", 3),
     ("saltern-store", "store", 2),
     ("saltern-sls", "minion/sls", 2),
     ("saltern-bridge", "minion/bridge", 3),

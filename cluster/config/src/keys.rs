@@ -7,6 +7,7 @@ use crate::pillar::{ExtPillar, Vault};
 use crate::sources::{Backend, RemoteEntry, Roots};
 use crate::values::{Host, HostAndPort, Interface, LogFormat, LogLevel, Name, Port};
 use saltern_config_loader::Schema;
+use saltern_config_loader::salt::Role;
 use saltern_pubsub::congestion::Congestion;
 use saltern_wire::Map;
 use saltern_wire::profile::ProfileChoice;
@@ -638,6 +639,7 @@ impl MasterKeys {
 }
 
 impl Schema for MasterKeys {
+    const ROLE: Role = Role::Master;
     const DEFAULT_FILE: &'static str = "/etc/saltern/master.yaml";
     const DROP_IN_EXTENSIONS: &'static [&'static str] = &["yaml"];
     const VARIABLE_PREFIX: &'static str = "SALTERN_MASTER_";

@@ -3,6 +3,7 @@
 //! The doc comment and the `key` attribute of each key become its entry in
 //! `ops/docs/reference/configuration.md`. The module `load` applies the defaults.
 
+use saltern_config_loader::salt::Role;
 use saltern_config_loader::{KeySet, Schema};
 use saltern_wire::config::list_items;
 use saltern_wire::value::from_yaml;
@@ -399,6 +400,7 @@ saltern_config_loader::keys! {
 }
 
 impl Schema for MinionKeys {
+    const ROLE: Role = Role::Minion;
     const DEFAULT_FILE: &'static str = "/etc/saltern/minion.yaml";
     const DROP_IN_EXTENSIONS: &'static [&'static str] = &["yaml", "conf"];
     const VARIABLE_PREFIX: &'static str = "SALTERN_MINION_";

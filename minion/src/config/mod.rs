@@ -8,6 +8,7 @@ pub mod keys;
 pub mod load;
 pub mod publish_port;
 mod salt;
+pub mod salt_import;
 pub mod startup;
 mod states;
 

@@ -62,6 +62,16 @@ pub enum ConfigLoadError {
     },
 }
 
+impl ConfigLoadError {
+    /// Returns the message without a position, for text that the operator did not write.
+    pub fn reason(&self) -> String {
+        if let Self::Parse { cause, .. } = self {
+            return cause.split(" at line ").next().unwrap_or(cause).to_owned();
+        }
+        self.to_string()
+    }
+}
+
 /// The reason why an environment variable or a flag could not set a configuration key.
 #[derive(Debug, thiserror::Error)]
 pub enum TextValueError {

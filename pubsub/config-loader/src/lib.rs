@@ -12,11 +12,12 @@
 //! and checking that the keys fit together, is left to the program.
 //!
 //! No key is ignored. An unknown key or an invalid value is an error of one line, which names the
-//! file and line, the variable or the flag.
+//! file and line, the variable or the flag. The advice for one of Salt's keys comes from [`salt`].
 
 mod error;
 mod file;
 mod key;
+pub mod salt;
 mod schema;
 mod text;
 mod unknown;

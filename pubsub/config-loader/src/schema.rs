@@ -1,10 +1,14 @@
 //! The parts of loading that differ between programs.
 
 use crate::key::KeySet;
+use crate::salt::Role;
 use std::path::{Path, PathBuf};
 
 /// The configuration keys of a program, together with the rules for finding and reading them.
 pub trait Schema: KeySet {
+    /// The program, which determines the advice for keys of Salt's configuration.
+    const ROLE: Role;
+
     /// The path of the main configuration file, unless the operator names another one.
     const DEFAULT_FILE: &'static str;
 

@@ -32,6 +32,7 @@ crate::keys! {
 }
 
 impl Schema for ServerKeys {
+    const ROLE: salt::Role = salt::Role::Minion;
     const DEFAULT_FILE: &'static str = "/nowhere/server.yaml";
     const DROP_IN_EXTENSIONS: &'static [&'static str] = &["yaml"];
     const VARIABLE_PREFIX: &'static str = "SERVER_";
@@ -97,10 +98,33 @@ fn unknown_keys_of_all_files_are_reported_together() {
     assert_eq!(message.lines().count(), 3, "{message}");
     for expected in [
         "server.yaml:2: unknown key `verbos`; did you mean `verbose`?",
-        "server.yaml:3: `pki_dir` is a Salt option that Saltern does not use",
-        "10.yaml:1: unknown key `something_else`; the valid keys are name, port, verbose, aliases",
+        "server.yaml:3: `pki_dir` is a Salt option that is not needed; remove it, because",
+        "10.yaml:1: unknown key `something_else`; move it under `salt_options` if modules",
     ] {
         assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn the_advice_is_to_remove_a_key_only_if_it_is_not_needed() {
+    for row in salt::ROWS.iter().filter(|row| row.roles.contains(&ServerKeys::ROLE)) {
+        for name in row.names() {
+            let advice = unknown::explain::<ServerKeys>(name);
+
+            let is_not_needed = row.handling == salt::Handling::NotNeeded;
+            assert_eq!(advice.contains("remove it"), is_not_needed, "{advice}");
+            assert!(advice.len() < 250, "{advice}");
+        }
+    }
+
+    for (key, expected) in [
+        ("backup_mode", "is a Salt option; move it under `salt_options`"),
+        ("master_port", "is a Salt option that has another form; specify the port"),
+        ("beacons", "is a Salt option that is not supported: beacons do not run"),
+        ("mysql.host", "move it under `salt_options` if modules or templates read it"),
+    ] {
+        let advice = unknown::explain::<ServerKeys>(key);
+        assert!(advice.contains(expected), "{advice}");
     }
 }
 

@@ -1,89 +1,13 @@
 //! Finds unknown keys, and tells the operator what to do about them.
 
+use crate::salt::{self, Handling, Role};
 use crate::schema::Schema;
 use saltern_wire::Value;
-use saltern_wire::target::Glob;
 use saltern_wire::value::from_yaml;
 
 /// The largest edit distance at which an unknown configuration key is taken for a typo of a known
 /// one.
 const TYPO_DISTANCE_MAX: usize = 3;
-
-/// Salt's configuration keys that Saltern does not have. Each row has globs, separated by spaces,
-/// and the advice for the keys that they match. The first matching row is used.
-const SALT_KEYS: &[(&str, &str)] = &[
-    (
-        "master_type master_alive_interval master_shuffle random_master master_failback* \
-         master_tries retry_dns* recon_* random_*_delay acceptance_wait_time* auth_tries \
-         auth_timeout auth_safemode rejected_retry return_retry_*",
-        "remove it, because minions choose a master, fail over and retry automatically",
-    ),
-    ("master_port", "specify the port in `master` instead, as HOST:PORT"),
-    (
-        "master_finger verify_master_* master_sign_* always_verify_signature",
-        "set `ca_fingerprint` on minions instead, to verify the masters",
-    ),
-    (
-        "pki_dir cachedir sock_dir root_dir pidfile",
-        "use `data_dir` instead, which holds all persistent data",
-    ),
-    ("user sudo_user", "set `User=` in the systemd unit instead"),
-    (
-        "log_file log_level_logfile log_fmt_* log_datefmt* log_granular_levels",
-        "remove it, because the log goes to standard error (configure it with `log_level` and \
-         `log_format`)",
-    ),
-    ("ping_interval", "use `ping_interval_ms` on minions instead"),
-    ("process_count_max", "use `jobs_running_max` on minions instead"),
-    (
-        "autosign_grains_dir autosign_file",
-        "use `saltern enrolment autosign` or `saltern enrolment token` instead",
-    ),
-    (
-        "pillar_cache* gpg_cache*",
-        "remove it, because masters cache each pillar automatically until one of its inputs \
-         changes",
-    ),
-    (
-        "decrypt_pillar* gpg_decrypt_must_succeed",
-        "set `renderer: jinja|yaml|gpg` on masters instead (a failed decryption is always an \
-         error)",
-    ),
-    ("keep_jobs", "use `keep_jobs_seconds` on masters instead"),
-    (
-        "publisher_acl* external_auth client_acl*",
-        "grant access with `saltern token create` instead",
-    ),
-    (
-        "job_cache master_job_cache ext_job_cache cache_jobs return event_return*",
-        "remove it, because the cluster always stores jobs and returns",
-    ),
-    (
-        "cluster_* syndic_* order_masters",
-        "remove it, and add masters to the cluster with `saltern-master join`",
-    ),
-    (
-        "include default_include",
-        "remove it, and put additional files in the `.d` directory next to this file",
-    ),
-    (
-        "file_* fileserver_* gitfs_* git_pillar_*",
-        "for the supported file server and git keys, see reference/configuration.md in the \
-         documentation",
-    ),
-    (
-        "pillar* ext_pillar* saltenv environment state_* startup_states top_file* renderer jinja_* \
-         schedule beacons reactor* engines nodegroups",
-        "remove it (this version has no schedules or reactors); for the supported state and \
-         pillar keys, see reference/configuration.md in the documentation",
-    ),
-    (
-        "transport ipv6 ipc_* tcp_* zmq_* hash_type worker_threads multiprocessing verify_env \
-         minion_id_caching grains_cache* mine_enabled minion_data_cache presence_events \
-         gather_job_timeout",
-        "remove it, because it has no equivalent and none is needed",
-    ),
-];
 
 /// Returns the unknown top-level keys of a YAML document, each with its line number.
 ///
@@ -114,23 +38,34 @@ pub(crate) fn explain<S: Schema>(key: &str) -> String {
 
     // A quoted YAML key may contain line breaks.
     let shown = key.escape_debug();
-    if let Some(advice) = advice_on_salt_key(key) {
-        return format!("`{shown}` is a Salt option that Saltern does not use; {advice}");
+    if let Some(advice) = advice_on_salt_key(S::ROLE, key) {
+        return format!("`{shown}` {advice}");
     }
 
-    let names: Vec<&str> = S::keys().map(|known| known.name).collect();
-    let nearest = names.iter().map(|name| (strsim::levenshtein(key, name), *name)).min();
+    let nearest = S::keys().map(|known| (strsim::levenshtein(key, known.name), known.name)).min();
     match nearest {
         Some((distance, name)) if distance <= TYPO_DISTANCE_MAX => {
             format!("unknown key `{shown}`; did you mean `{name}`?")
         }
-        Some(_) | None => format!("unknown key `{shown}`; the valid keys are {}", names.join(", ")),
+        Some(_) | None => format!(
+            "unknown key `{shown}`; move it under `salt_options` if modules or templates read it, \
+             or see reference/configuration.md in the documentation"
+        ),
     }
 }
 
-/// Returns advice for the operator if `key` is a Salt setting that Saltern does not have, and
-/// otherwise `None`.
-fn advice_on_salt_key(key: &str) -> Option<&'static str> {
-    let matches = |globs: &str| globs.split(' ').any(|glob| Glob::new(glob).matches(key));
-    SALT_KEYS.iter().find(|(globs, _)| matches(globs)).map(|(_, advice)| *advice)
+/// Returns the rest of a sentence that begins with `key`, if the key is one of Salt's. The advice
+/// is to remove the key only if that cannot change what hosts get.
+fn advice_on_salt_key(role: Role, key: &str) -> Option<String> {
+    let row = salt::classify(role, key)?;
+    let consequence = row.consequence;
+    Some(match row.handling {
+        Handling::Same => return None,
+        Handling::SaltOption => "is a Salt option; move it under `salt_options`".to_owned(),
+        Handling::Rewritten => format!("is a Salt option that has another form; {consequence}"),
+        Handling::NotNeeded => {
+            format!("is a Salt option that is not needed; remove it, because {consequence}")
+        }
+        Handling::Unsupported => format!("is a Salt option that is not supported: {consequence}"),
+    })
 }

@@ -62,7 +62,7 @@ pub fn load(
 /// are not set. `hostname` gives the default minion id.
 ///
 /// Fails with the first invalid key.
-fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
+pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     let invalid =
         |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
 

@@ -1,0 +1,163 @@
+//! Converts the keys that give a minion its id, its grains and its masters.
+
+use super::{Class, Converter, to_text};
+use crate::read::{items, merge};
+use saltern_config_loader::salt::is_true;
+use saltern_wire::{Map, Value};
+use std::net::Ipv6Addr;
+
+/// The options with which Salt computes an id that is neither configured nor cached.
+const ID_OPTIONS: [&str; 4] =
+    ["append_domain", "id_function", "minion_id_lowercase", "minion_id_remove_domain"];
+
+impl Converter<'_> {
+    /// Returns the value of a minion's `key` in Saltern, or `None` if it is not set there under its
+    /// own name.
+    pub(super) fn rewrite_for_minion(&mut self, key: &str, value: Value) -> Option<Value> {
+        match key {
+            // `complete_minion` combines these keys with others.
+            "id" | "grains" | "master" => {}
+            "master_port" => self.report(key, Class::Converted, "it is part of `master`"),
+            _ if key == "minion_id_caching" || ID_OPTIONS.contains(&key) => {
+                self.report(key, Class::Converted, "the minion keeps the id that it has in Salt");
+            }
+
+            "master_type" if value == "func" => {
+                let consequence = "no function is called to find the master; list the masters in \
+                                   `master`";
+                self.report(key, Class::Unsupported, consequence);
+            }
+            "master_type" if value == "disable" => {
+                self.report(key, Class::NotNeeded, "`salt-call --local` contacts no master");
+            }
+            "master_type" => {
+                self.report(key, Class::NotNeeded, "minions fail over automatically");
+            }
+
+            "environment" if is_true(self.salt.get("saltenv")) => {
+                self.report(key, Class::NotNeeded, "`saltenv` overrides it");
+            }
+            "environment" => {
+                self.report(key, Class::Converted, "it becomes `saltenv`");
+                self.set(key, "saltenv", to_text(&value).into());
+            }
+            "saltenv" | "pillarenv" => return Some(to_text(&value).into()),
+
+            "process_count_max" if value.as_i64().is_some_and(|count| count <= 0) => {
+                self.report(key, Class::NotNeeded, "`jobs_running_max` has a generous default");
+            }
+            "process_count_max" => {
+                self.report(key, Class::Converted, "it becomes `jobs_running_max`");
+                self.set(key, "jobs_running_max", value);
+            }
+            _ => return Some(value),
+        }
+        None
+    }
+
+    /// Sets the keys that have several sources in Salt.
+    pub(super) fn complete_minion(&mut self) {
+        self.convert_id();
+        let mut grains = self.convert_masters();
+
+        let salt = self.salt;
+        if let Some(domain) = salt.options.get("append_domain") {
+            grains.insert("append_domain".into(), domain.clone());
+        }
+
+        // The key `grains` overrides the file `grains`.
+        grains.extend(salt.static_grains.clone());
+        let configured = salt.get("grains").as_object().cloned().unwrap_or_default();
+        if *salt.get("grains_deep_merge") == true {
+            merge(&mut grains, configured, false);
+        } else {
+            grains.extend(configured);
+        }
+
+        if !salt.static_grains.is_empty() {
+            let consequence = "the minion keeps these grains; `grains.setval` can override them, \
+                               but `grains.delkey` cannot delete them";
+            self.report_file("grains", consequence);
+        }
+        for (name, value) in grains {
+            self.set_in("grains", &format!("grains:{name}"), &name, value);
+        }
+    }
+
+    /// Sets `id` to the id that the minion has in Salt, if its files determine that.
+    fn convert_id(&mut self) {
+        let salt = self.salt;
+        let configured = salt.options.get("id").filter(|id| !id.is_null() && **id != "");
+        let Some(mut id) = configured.map(to_text).or_else(|| salt.cached_id.clone()) else {
+            for key in ID_OPTIONS.into_iter().filter(|key| is_true(salt.get(key))) {
+                let consequence = "Salt has not saved the minion's id, so it gets the host's full \
+                                   name; set `id` to the id that it has in Salt";
+                self.report(key, Class::Unsupported, consequence);
+            }
+            return;
+        };
+
+        if let Some(domain) = salt.get("append_domain").as_str()
+            && !id.ends_with(domain)
+            && !id.ends_with('.')
+        {
+            id = format!("{id}.{domain}");
+        }
+
+        if configured.is_none() {
+            self.report_file("minion_id", "the minion keeps its id");
+        }
+        self.set("id", "id", id.into());
+    }
+
+    /// Sets `master`, and returns the grains that would otherwise change with it.
+    fn convert_masters(&mut self) -> Map {
+        let salt = self.salt;
+        let mut grains = Map::new();
+        let is_lost = self.findings.iter().any(|finding| {
+            finding.class == Class::Unsupported
+                && matches!(finding.key.as_str(), "master" | "master_type")
+        });
+        if is_lost {
+            return grains;
+        }
+
+        let hosts = Some(salt.get("master")).filter(|hosts| is_true(hosts));
+        let original = hosts.cloned().unwrap_or_else(|| "salt".into());
+        let port = salt.options.get("master_port").map_or("4506".into(), to_text);
+        let address = |host: &Value| with_port(&to_text(host), &port);
+        let addresses = match original.as_array() {
+            Some(_) => items(&original).iter().map(address).collect(),
+            None => Value::from(address(&original)),
+        };
+
+        // The grain `master` repeats the key, and must not gain a port.
+        if addresses != original {
+            grains.insert("master".into(), original);
+        }
+        match hosts {
+            Some(_) => self.set("master", "master", addresses),
+            None => self.add("master", addresses, "Salt's default is the host `salt`"),
+        }
+        grains
+    }
+
+    /// Reports that the file `name` in Salt's directory was converted.
+    fn report_file(&mut self, name: &str, consequence: &str) {
+        self.report(&format!("{name} (file)"), Class::Converted, consequence);
+        if let Some(finding) = self.findings.last_mut() {
+            finding.file = Some(self.salt.dir.join(name));
+        }
+    }
+}
+
+/// Returns the address of the master `host` in Saltern's form. `port` applies unless `host` has
+/// its own.
+fn with_port(host: &str, port: &str) -> String {
+    if host.parse::<Ipv6Addr>().is_ok() {
+        return format!("[{host}]:{port}");
+    }
+
+    let has_port = host.contains(':') && !host.ends_with(']');
+    if has_port || port == "4506" { host.to_owned() } else { format!("{host}:{port}") }
+}

@@ -1,0 +1,136 @@
+//! Converts `file_roots` and `pillar_roots`.
+//!
+//! Salt has default roots, expands globs and follows every symbolic link. Saltern does none of
+//! that implicitly, so the conversion writes out what Salt would use now.
+
+use super::{Class, Converter, to_text};
+use crate::glob;
+use saltern_config_loader::salt::Role;
+use saltern_wire::{Map, Value};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// Each key of roots, with the key of its link targets and Salt's default directories.
+const TREES: [(&str, &str, [&str; 2]); 2] = [
+    ("file_roots", "file_link_targets", ["/srv/salt", "/srv/spm/salt"]),
+    ("pillar_roots", "pillar_link_targets", ["/srv/pillar", "/srv/spm/pillar"]),
+];
+
+impl Converter<'_> {
+    /// Sets the roots of both trees, and the paths to which their symbolic links may point.
+    pub(super) fn convert_roots(&mut self) {
+        let salt = self.salt;
+        for (key, targets_key, default_dirs) in TREES {
+            if key == "file_roots" && salt.role == Role::Master && !self.has_backend("roots") {
+                if salt.options.contains_key(key) {
+                    let reason = "Salt ignores it, because `fileserver_backend` lacks `roots`";
+                    self.report(key, Class::NotNeeded, reason);
+                }
+                continue;
+            }
+
+            let mut dirs = Vec::new();
+            if let Some(environments) = salt.get(key).as_object() {
+                let mut roots = Map::new();
+                for (environment, patterns) in environments {
+                    if let Some(expanded) = self.expand_roots(key, environment, patterns) {
+                        roots.insert(environment.clone(), json!(to_texts(&expanded)));
+                        dirs.extend(expanded);
+                    }
+                }
+                self.set(key, key, roots.into());
+            } else {
+                dirs.extend(default_dirs.iter().map(PathBuf::from).filter(|dir| dir.is_dir()));
+                if !dirs.is_empty() {
+                    let roots = json!({"base": to_texts(&dirs)});
+                    self.add(key, roots, "Salt uses these directories by default");
+                }
+            }
+
+            let targets = outside_link_targets(&dirs);
+            if !targets.is_empty() {
+                let reason = format!(
+                    "symbolic links in `{key}` point to these paths; add the target of any new \
+                     link that leaves the roots"
+                );
+                self.add(targets_key, json!(to_texts(&targets)), &reason);
+            }
+        }
+    }
+
+    /// Returns the absolute directories of one environment. Reports the environment and returns
+    /// `None` if it cannot be converted.
+    fn expand_roots(
+        &mut self,
+        key: &str,
+        environment: &str,
+        patterns: &Value,
+    ) -> Option<Vec<PathBuf>> {
+        let finding_key = format!("{key}:{environment}");
+        let patterns: Vec<String> =
+            patterns.as_array().into_iter().flatten().map(to_text).collect();
+        if environment == "__env__" {
+            let consequence = "no directory stands in for every environment; list each \
+                               environment with its directories";
+            self.report(&finding_key, Class::Unsupported, consequence);
+            return None;
+        }
+
+        // Salt resolves a relative directory against its working directory.
+        let working_dir = std::env::current_dir().unwrap_or_else(|_| "/".into());
+        let mut dirs = Vec::new();
+        for pattern in patterns {
+            if !glob::has_wildcard(&pattern) {
+                dirs.push(working_dir.join(pattern));
+                continue;
+            }
+
+            match glob::expand(&working_dir, &pattern) {
+                Ok(paths) => dirs.extend(paths.into_iter().filter(|path| path.is_dir())),
+                Err(error) => {
+                    let consequence = format!("its directories {pattern} are missing: {error}");
+                    self.report(&finding_key, Class::Unsupported, consequence);
+                }
+            }
+        }
+        Some(dirs)
+    }
+}
+
+/// Returns the targets of the symbolic links that lead out of `roots`, directly or through other
+/// such targets. Unreadable directories and dangling links are skipped.
+fn outside_link_targets(roots: &[PathBuf]) -> Vec<PathBuf> {
+    let mut known: Vec<PathBuf> = roots.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
+    let root_count = known.len();
+    let mut pending = known.clone();
+    let mut visited = BTreeSet::new();
+
+    while let Some(dir) = pending.pop() {
+        if dir.ends_with(".git") || !visited.insert(dir.clone()) {
+            continue;
+        }
+
+        for entry in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
+            let Ok(kind) = entry.file_type() else { continue };
+            if kind.is_dir() {
+                pending.push(entry.path());
+            } else if kind.is_symlink()
+                && let Ok(target) = entry.path().canonicalize()
+                && target != Path::new("/")
+                && !known.iter().any(|path| target.starts_with(path))
+            {
+                known.push(target.clone());
+                pending.push(target);
+            }
+        }
+    }
+
+    let mut targets = known.split_off(root_count);
+    targets.sort();
+    targets
+}
+
+fn to_texts(paths: &[PathBuf]) -> Vec<String> {
+    paths.iter().map(|path| path.display().to_string()).collect()
+}

@@ -1,0 +1,20 @@
+//! Reads the configuration of a Salt master or minion, and converts it to Saltern's.
+//!
+//! ```text
+//!   /etc/salt ── read ──▶ SaltConfig ── convert ──▶ Conversion ── write ──▶ master.yaml, Report
+//! ```
+//!
+//! [`read()`] follows Salt's rules for includes, merging and YAML. [`convert()`] follows the table
+//! in [`saltern_config_loader::salt`], and gives a [`Finding`] for every key that is set.
+//!
+//! **Invariants.** Nothing in Salt's directory is changed. The converted keys always load, because
+//! the program that will load them checks them first; a value that it refuses is reported as
+//! unsupported. A finding never contains a secret.
+
+mod convert;
+mod glob;
+mod read;
+
+pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, convert};
+pub use read::{DIR_DEFAULT, ReadError, SaltConfig, read};
+pub use saltern_config_loader::salt::Role;
