@@ -126,9 +126,11 @@ pub fn worst_accepted_level(command: &Command) -> SpaceLevel {
             SpaceLevel::Full
         }
         Command::Files(FilesCommand::Advance { .. }) => SpaceLevel::Low,
-        Command::Files(FilesCommand::Remove { .. } | FilesCommand::Forget { .. }) => {
-            SpaceLevel::Full
-        }
+        Command::Files(
+            FilesCommand::Remove { .. }
+            | FilesCommand::SetStale { .. }
+            | FilesCommand::Forget { .. },
+        ) => SpaceLevel::Full,
         // These are accepted longest. Ticks expire old data and so free space, stopping or revoking
         // something must not wait for space, and a master may have to be replaced.
         Command::Tick

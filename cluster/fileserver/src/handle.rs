@@ -10,10 +10,10 @@ use saltern_repository::{Repository, RepositoryError, TreeCache};
 use saltern_store::command::{Command, Effect};
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
-use saltern_wire::environment::{Advance, FilesCommand};
+use saltern_wire::environment::{Advance, FilesCommand, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::{LogIndex, MasterId, RequestId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,6 +136,20 @@ impl Files {
         request: Option<RequestId>,
     ) -> Result<LogIndex, ApiError> {
         self.propose(actor, FilesCommand::Remove { tree, environment, previous }, request).await
+    }
+
+    /// Replaces the stale sources of `kind` in an environment. `reasons` says why each is stale, by
+    /// the source's name. Returns the index of the log entry.
+    ///
+    /// Fails if the command cannot be committed.
+    pub async fn set_stale(
+        &self,
+        tree: TreeKind,
+        environment: Environment,
+        kind: SourceKind,
+        reasons: BTreeMap<String, String>,
+    ) -> Result<LogIndex, ApiError> {
+        self.propose(None, FilesCommand::SetStale { tree, environment, kind, reasons }, None).await
     }
 
     /// Checks that `commit` is a usable revision and that this master holds all of it. Waits

@@ -70,6 +70,7 @@ impl TestCluster {
             layer: commit,
             commit: None,
             master: None,
+            top_file: None,
         };
 
         Advance {
@@ -80,6 +81,7 @@ impl TestCluster {
             sources: vec![source],
             subject: "test".into(),
             forced: false,
+            hidden: Vec::new(),
             restores: None,
         }
     }

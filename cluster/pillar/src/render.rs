@@ -213,9 +213,10 @@ impl Rendering {
 
         // Render, note which files were read (for validating the cache entry), and encode the data.
         let result = self.render(None).and_then(|merged| {
+            let environments = merged.files.keys().cloned().collect();
             self.record_files_read(merged.files)?;
             let controls = self.encode_controls(&merged.data);
-            let encoded = self.encode(merged.data)?;
+            let encoded = self.encode(merged.data, environments)?;
             Ok(Arc::new(EncodedPillar {
                 digest: blake3::hash(&encoded),
                 encoded: encoded.into(),
@@ -350,7 +351,7 @@ impl Rendering {
 
     /// Encodes the pillar `data` for the minion, together with its labels, secrets and
     /// `master_tops`. Fails if the result is too deep or too large.
-    fn encode(&self, data: Json) -> Result<Vec<u8>, RenderError> {
+    fn encode(&self, data: Json, environments: Vec<String>) -> Result<Vec<u8>, RenderError> {
         let RenderInputs { labels, secrets, .. } = &self.host.inputs;
 
         // The minion must also mask the strings that templates derived from secrets.
@@ -359,6 +360,7 @@ impl Rendering {
 
         let pillar = Pillar {
             tops: self.tops(&data)?,
+            environments,
             data,
             labels: labels.clone(),
             secrets: secrets.clone(),
@@ -474,6 +476,7 @@ impl PillarBuilder<'_> {
                 self.origins.push(PillarOrigin {
                     environment: String::new(),
                     location,
+                    source: None,
                     via: Vec::new(),
                     value: to_json(&value),
                 });

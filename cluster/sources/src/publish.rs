@@ -271,6 +271,7 @@ impl Sources {
                     sources,
                     subject,
                     forced,
+                    hidden: Vec::new(),
                     restores: None,
                 },
                 None,

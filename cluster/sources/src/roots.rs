@@ -283,7 +283,15 @@ impl RootsWatcher {
         let layer = sources
             .with_repository(tree, move |repository| dir.store(&hashed, &missing, &**repository))
             .await?;
-        Ok(Source { kind, name, rank, layer, commit: None, master: Some(self.master.clone()) })
+        Ok(Source {
+            kind,
+            name,
+            rank,
+            layer,
+            commit: None,
+            master: Some(self.master.clone()),
+            top_file: None,
+        })
     }
 }
 

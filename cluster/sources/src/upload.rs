@@ -124,6 +124,7 @@ pub async fn receive(
         layer,
         commit: None,
         master: None,
+        top_file: None,
     };
 
     let change = SourceChange {

@@ -91,6 +91,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         layer: commit,
         commit: None,
         master: None,
+        top_file: None,
     }];
 
     let advance = Advance {
@@ -101,6 +102,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         sources,
         subject: number.to_string(),
         forced: false,
+        hidden: Vec::new(),
         restores: None,
     };
 

@@ -91,6 +91,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         layer: commit,
         commit: None,
         master: None,
+        top_file: None,
     }];
 
     // Make the new commit the environment's current revision, in place of `previous`.
@@ -102,6 +103,7 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         sources,
         subject: number.to_string(),
         forced: false,
+        hidden: Vec::new(),
         restores: None,
     };
 

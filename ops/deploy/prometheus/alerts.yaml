@@ -185,6 +185,18 @@ groups:
             minutes. Run `saltern doctor` to see the cause.
           runbook: ops/docs/runbook/files-lag.md
 
+      - alert: SalternEnvironmentStale
+        expr: max by (job, tree) (saltern_files_environments_stale) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "environments of the {{ $labels.tree }} tree are stale ({{ $value }} affected)"
+          description: >-
+            Minions still get the last files that were published. Run `saltern files environments`
+            to see the sources and the reasons.
+          runbook: ops/docs/runbook/stale-environment.md
+
       - alert: SalternBackupFailed
         expr: saltern_backup_last_success == 0
         for: 15m

@@ -396,6 +396,27 @@ tests:
                 profile auto` or choose a slower profile.
               runbook: ops/docs/runbook/region-lost.md
 
+  - name: all masters report a stale environment, and one alert fires
+    interval: 1m
+    input_series:
+      - series: saltern_files_environments_stale{job="saltern", instance="m1", tree="pillar"}
+        values: 2x30
+      - series: saltern_files_environments_stale{job="saltern", instance="m2", tree="pillar"}
+        values: 2x30
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SalternEnvironmentStale
+      - eval_time: 20m
+        alertname: SalternEnvironmentStale
+        exp_alerts:
+          - exp_labels: { severity: warning, job: saltern, tree: pillar }
+            exp_annotations:
+              summary: "environments of the pillar tree are stale (2 affected)"
+              description: >-
+                Minions still get the last files that were published. Run `saltern files environments`
+                to see the sources and the reasons.
+              runbook: ops/docs/runbook/stale-environment.md
+
   - name: a master lags in files
     interval: 1m
     input_series:

@@ -4,9 +4,11 @@
 //! files) and the sources that each revision was built from. The records contain no file content.
 
 use crate::files::{Environment, ObjectId, TreeKind};
+use crate::stale::StaleSource;
 use crate::{LogicalTime, MasterId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The number of recent revisions (git commits) of a Salt environment that jobs can still use.
@@ -24,6 +26,9 @@ pub const SOURCES_MAX: usize = 128;
 /// The maximum length of the name of a file source, in bytes.
 pub const SOURCE_NAME_BYTES_MAX: usize = 512;
 
+/// The maximum number of hidden files that the record of an environment lists.
+pub const HIDDEN_FILES_MAX: usize = 20;
+
 /// A Salt environment of the state tree or the pillar tree, with its usable revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EnvironmentRecord {
@@ -35,6 +40,12 @@ pub struct EnvironmentRecord {
     pub current: FileRevision,
     /// The earlier revisions that are still usable, newest first.
     pub earlier: Vec<FileRevision>,
+    /// The sources whose changes are not being published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<StaleSource>,
+    /// Up to 20 files that are not served because another source has the same path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<HiddenFile>,
     /// Whether the environment was rolled back, and ignores its sources until it is resumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
@@ -85,6 +96,39 @@ pub struct Source {
     pub commit: Option<ObjectId>,
     /// The name of the master that watches the source, if the source is a watched directory.
     pub master: Option<String>,
+    /// The rule for the top file, if the source is a repository of `git_pillar`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_file: Option<TopFileRule>,
+}
+
+/// The rule for when the top file of a `git_pillar` repository applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TopFileRule {
+    /// The entry names a branch. It applies unless `pillarenv` selects another environment.
+    Always,
+    /// The entry has the branch `__env__`. It applies only in the environment that `pillarenv`
+    /// selects, or else in `base`.
+    WhenSelected,
+    /// The entry has a mountpoint. It only provides files for the other repositories.
+    Never,
+}
+
+/// A file of one source that is not served, because another source has the same path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HiddenFile {
+    /// The path of the file.
+    pub path: String,
+    /// The name of the source whose file is not served.
+    pub source: String,
+    /// The name of the source with the higher priority.
+    pub by: String,
+}
+
+impl fmt::Display for HiddenFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} is hidden by {}", self.path, self.source, self.by)
+    }
 }
 
 /// The way in which the files of a source reach the cluster.
@@ -141,6 +185,9 @@ pub struct Advance {
     pub subject: String,
     /// Whether the change rewrites the history of a source, as a force push does.
     pub forced: bool,
+    /// The files that one of the sources hides from another.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<HiddenFile>,
     /// The `version` of the earlier revision that this one restores, if it is a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u64>,
@@ -169,6 +216,18 @@ pub enum FilesCommand {
         environment: Environment,
         /// The [`FileRevision::version`] of the environment's current revision.
         previous: u64,
+    },
+    /// Replaces an environment's stale sources of one kind. A source that was already stale keeps
+    /// its time, so a repetition changes nothing. Does nothing if the environment does not exist.
+    SetStale {
+        /// The tree that the environment belongs to: files or pillar.
+        tree: TreeKind,
+        /// The environment to update.
+        environment: Environment,
+        /// The kind of the sources.
+        kind: SourceKind,
+        /// The reason why each source is stale, by the source's name.
+        reasons: BTreeMap<String, String>,
     },
     /// Drops revisions that a restored or recovered master does not have. Each environment falls
     /// back to its newest remaining revision.

@@ -11,6 +11,7 @@ use crate::Value;
 use crate::catalog;
 use crate::files::{Environment, ObjectId, TreeKind};
 use crate::function::Invocation;
+use crate::stale::Staleness;
 use crate::target::NodeGroups;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,9 @@ pub struct Revisions {
     /// The revision of each environment of the pillar tree.
     #[serde(default)]
     pub pillar: BTreeMap<Environment, ObjectId>,
+    /// The environments that were stale when the revisions were chosen.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<Staleness>,
     /// The cluster's node groups, for the state tree. Pillar is rendered with the current groups.
     #[serde(default, skip_serializing_if = "NodeGroups::is_empty")]
     pub nodegroups: NodeGroups,

@@ -88,6 +88,7 @@ pub mod rollback;
 pub mod sanitize;
 pub mod session;
 pub mod settings;
+pub mod stale;
 mod state_result;
 pub mod target;
 pub mod testing;

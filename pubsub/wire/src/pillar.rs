@@ -169,6 +169,9 @@ pub struct Pillar {
     pub derived: Vec<String>,
     /// The SLS names that `master_tops` adds to the minion's highstate, by environment.
     pub tops: BTreeMap<String, Vec<String>>,
+    /// The environments in which the pillar's templates read or looked for files.
+    #[serde(default)]
+    pub environments: Vec<String>,
 }
 
 impl Encoded for Pillar {
@@ -316,6 +319,10 @@ pub struct PillarOrigin {
     pub environment: String,
     /// The location as `FILE:LINE`, or the entry of `ext_pillar`.
     pub location: String,
+    /// The directory or remote that the file came from. Present only in an environment with
+    /// `git_pillar` repositories.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// The chain of includes and the top file target that led to this file, nearest first.
     pub via: Vec<String>,
     /// The value that was set at this place.

@@ -21,14 +21,15 @@ use crate::table::master;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::truncate_audit_text;
 use saltern_wire::environment::{
-    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, REVISIONS_KEPT, SOURCE_NAME_BYTES_MAX,
-    SOURCES_MAX, Source,
+    Advance, ENVIRONMENTS_MAX, FileRevision, FilesCommand, HIDDEN_FILES_MAX, REVISIONS_KEPT,
+    SOURCE_NAME_BYTES_MAX, SOURCES_MAX, Source, SourceKind,
 };
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::rollback::{files_command, hold_notice};
+use saltern_wire::stale::{REASON_CHARS_MAX, StaleSource};
 use saltern_wire::{LogicalTime, MasterId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of environments in each tree (files or pillar) that are reserved for admins to add.
 const ENVIRONMENTS_RESERVED: usize = 16;
@@ -78,13 +79,23 @@ pub(super) fn apply(
                 sources: advance.sources.clone(),
             };
 
+            // The sources of a kind that was removed are no longer stale.
+            let before = row.current().into_iter().flat_map(|current| &current.sources);
+            let mut removed_kinds: BTreeSet<_> = before.map(|source| source.kind).collect();
+            removed_kinds.retain(|kind| advance.sources.iter().all(|source| source.kind != *kind));
+            row.stale.retain(|stale| !removed_kinds.contains(&stale.kind));
+
+            row.hidden = advance.hidden.iter().take(HIDDEN_FILES_MAX).cloned().collect();
             row.revisions.insert(0, revision);
             store_and_announce(tx, EnvironmentRow { removed: false, ..row });
         }
         FilesCommand::Remove { tree, environment, previous } => {
             let row = require_unchanged(tx.index, *tree, environment, Some(*previous))?;
             require_not_held(&row)?;
-            store_and_announce(tx, EnvironmentRow { removed: true, ..row });
+            store_and_announce(tx, EnvironmentRow { removed: true, stale: Vec::new(), ..row });
+        }
+        FilesCommand::SetStale { tree, environment, kind, reasons } => {
+            set_stale(tx, *tree, environment, *kind, reasons);
         }
         FilesCommand::Forget { lost } => drop_lost_revisions(tx, lost),
         FilesCommand::Resume { tree, environment } => {
@@ -197,7 +208,9 @@ pub(super) fn authorize(
             let forced = true;
             granted.may_push(actor_name, *tree, environment, forced)
         }
-        FilesCommand::Forget { .. } => granted.require(actor_name, Role::Admin),
+        FilesCommand::SetStale { .. } | FilesCommand::Forget { .. } => {
+            granted.require(actor_name, Role::Admin)
+        }
     }
 }
 
@@ -217,6 +230,10 @@ pub(super) fn describe(index: &Index, command: &FilesCommand) -> (&'static str, 
         FilesCommand::Remove { tree, environment, .. } => {
             ("files.remove", format!("{tree}/{environment}"))
         }
+        FilesCommand::SetStale { tree, environment, kind, reasons } => (
+            if reasons.is_empty() { "files.current" } else { "files.stale" },
+            format!("{tree}/{environment}: {} sources", kind.as_str()),
+        ),
         FilesCommand::Forget { lost } => ("files.forget", format!("{} lost revisions", lost.len())),
     }
 }
@@ -271,6 +288,8 @@ fn require_unchanged(
         creator: None,
         held: false,
         revisions: Vec::new(),
+        stale: Vec::new(),
+        hidden: Vec::new(),
     });
 
     if row.current().map(|current| current.version) == previous {
@@ -419,6 +438,30 @@ fn check_holders(
     }
 
     Ok(())
+}
+
+/// Replaces the stale sources of `kind` in an environment with those in `reasons`. Does nothing if
+/// the environment does not exist.
+fn set_stale(
+    tx: &mut Transaction<'_>,
+    tree: TreeKind,
+    name: &Environment,
+    kind: SourceKind,
+    reasons: &BTreeMap<String, String>,
+) {
+    let row = tx.index.environments.get(&(tree, name.clone())).filter(|row| !row.removed);
+    let Some(mut row) = row.cloned() else { return };
+
+    let before: Vec<_> = row.stale.extract_if(.., |stale| stale.kind == kind).collect();
+    for (source, reason) in reasons.iter().take(SOURCES_MAX) {
+        let source = format!("{source:.SOURCE_NAME_BYTES_MAX$}");
+        let earlier = before.iter().find(|stale| stale.source == source);
+        let since = earlier.map_or(tx.time, |stale| stale.since);
+        let reason = format!("{reason:.REASON_CHARS_MAX$}");
+        row.stale.push(StaleSource { kind, source, since, reason });
+    }
+
+    environment::put(&mut tx.overlay, &mut tx.index.environments, row);
 }
 
 /// Removes the `lost` revisions from every environment that lists them.

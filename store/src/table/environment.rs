@@ -5,8 +5,9 @@ use crate::error::StoreError;
 use crate::kv::{Direction, Key, KeyRange, Table};
 use crate::table::overlay::{Overlay, Read};
 use saltern_wire::codec::Encoded;
-use saltern_wire::environment::FileRevision;
+use saltern_wire::environment::{FileRevision, HiddenFile};
 use saltern_wire::files::{Environment, TreeKind};
+use saltern_wire::stale::StaleSource;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,6 +31,12 @@ pub(crate) struct EnvironmentRow {
     pub(crate) held: bool,
     /// The usable revisions, newest first. A stored row always has at least one.
     pub(crate) revisions: Vec<FileRevision>,
+    /// The sources whose changes are not being published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stale: Vec<StaleSource>,
+    /// Up to 20 files that are not served because another source has the same path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hidden: Vec<HiddenFile>,
 }
 
 impl Encoded for EnvironmentRow {

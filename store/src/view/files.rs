@@ -5,6 +5,7 @@ use crate::tables::Tables;
 use saltern_wire::environment::EnvironmentRecord;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
+use saltern_wire::stale::Staleness;
 use std::collections::BTreeSet;
 
 impl Tables {
@@ -26,9 +27,16 @@ impl Tables {
             let rows = live.index.environments.values().filter(|row| row.tree == tree);
             rows.filter_map(|row| Some((row.name.clone(), row.current()?.commit))).collect()
         };
+        let stale_of = |tree: TreeKind| {
+            let rows = live.index.environments.values().filter(|row| row.tree == tree);
+            let sources =
+                rows.flat_map(|row| row.stale.iter().map(move |stale| (&row.name, stale)));
+            Staleness::group(tree, sources)
+        };
         Revisions {
             files: commits_of(TreeKind::Files),
             pillar: commits_of(TreeKind::Pillar),
+            stale: TreeKind::ALL.map(stale_of).concat(),
             nodegroups: live.index.settings.nodegroups.clone(),
             options: saltern_wire::master_options::of(&live.index.settings),
         }
@@ -61,6 +69,8 @@ fn environment_record(row: &EnvironmentRow) -> Option<EnvironmentRecord> {
         name: row.name.clone(),
         current,
         earlier,
+        stale: row.stale.clone(),
+        hidden: row.hidden.clone(),
         held: row.held,
     })
 }

@@ -48,9 +48,11 @@ fn advance(replica: &TestReplica, number: u8) -> Advance {
             layer,
             commit: pushed,
             master: None,
+            top_file: None,
         }],
         subject: format!("change {number}"),
         forced: false,
+        hidden: Vec::new(),
         restores: None,
     }
 }

@@ -94,10 +94,13 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
     }
 
     let rows = html! {
-        @for EnvironmentRecord { tree, name, current, .. } in environments {
+        @for EnvironmentRecord { tree, name, current, stale, .. } in environments {
             @let path = Path::new("/ui/files").query("tree", tree).query("environment", name);
             tr {
-                th scope="row" { a href=(path) { (tree) "/" (name) } }
+                th scope="row" {
+                    a href=(path) { (tree) "/" (name) }
+                    @if !stale.is_empty() { " " (badge(Tone::Warn, "stale")) }
+                }
                 td { (commit_id(current.commit)) }
                 (revision_cells(*tree, current, replicas))
             }
@@ -115,10 +118,23 @@ fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> 
     let revision_columns = ["Revision", "Masters", "~Description", "~Published by", "~Published"];
 
     html! {
+        @for stale in &environment.stale {
+            p {
+                (badge(Tone::Warn, "stale")) " since " (timestamp(stale.since)) ": "
+                code { (stale.source) } ": " (stale.reason)
+            }
+        }
         (table("Sources in order of priority: a file comes from the first source that has \
                 it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
         }))
+        @if !environment.hidden.is_empty() {
+            (table("Files that another source hides", &["File", "Source", "Hidden by"], html! {
+                @for file in &environment.hidden {
+                    tr { th scope="row" { (file.path) } td { (file.source) } td { (file.by) } }
+                }
+            }))
+        }
         (table("Revisions that jobs can use, starting with the current one", &revision_columns, html! {
             @for revision in environment.revisions() {
                 tr {

@@ -76,6 +76,10 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
             }
         }
 
+        @for stale in &job.stale {
+            p { (badge(Tone::Warn, "stale")) " " (stale.to_string()) }
+        }
+
         (render_first(ENTRIES_MAX, job.errors.iter(), |(error, minions)| html! {
             article class="change" {
                 h3 { (badge(Tone::Bad, "no state ran")) }

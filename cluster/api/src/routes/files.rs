@@ -94,7 +94,7 @@ pub async fn environments(
     let survey = api.files.survey().await;
     let masters = api.master_list().map(|master_list| master_list.masters).unwrap_or_default();
 
-    let view = |EnvironmentRecord { tree, name, current, held, .. }| {
+    let view = |EnvironmentRecord { tree, name, current, stale, hidden, held, .. }| {
         let holders = masters
             .iter()
             .filter(|master| survey.holds(master.id, tree, current.commit) == Some(true));
@@ -103,6 +103,8 @@ pub async fn environments(
             name,
             masters: holders.map(|master| master.name.clone()).collect(),
             current,
+            stale,
+            hidden,
             held,
         }
     };

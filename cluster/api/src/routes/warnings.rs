@@ -7,6 +7,10 @@ use saltern_wire::master::{MasterList, master_name};
 use saltern_wire::settings::ConfiguredSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The maximum number of environments whose hidden files get a warning. Branches tend to repeat
+/// those of `base`.
+const HIDDEN_WARNINGS_MAX: usize = 5;
+
 /// Collects the cluster-wide warnings for the status.
 ///
 /// `configured` holds the cluster settings from the configuration file of each master that
@@ -30,6 +34,17 @@ pub(super) fn collect(
             is_error: true,
         });
     }
+
+    for stale in api.consensus.tables().revisions().stale {
+        warnings.push(ClusterWarning {
+            check: "sources".into(),
+            subject: "cluster".into(),
+            text: stale.to_string(),
+            remedy: "see runbook/stale-environment.md in the documentation".into(),
+            is_error: false,
+        });
+    }
+    warnings.extend(hidden_sls_files(api));
 
     // Warn about settings in a master's configuration that the replicated settings override.
     for (master, configured) in configured {
@@ -58,4 +73,23 @@ pub(super) fn collect(
     }
 
     warnings
+}
+
+/// Returns a warning for each environment in which one source hides an SLS file of another. Other
+/// files get none, because most repositories have a README.
+fn hidden_sls_files(api: &Api) -> Vec<ClusterWarning> {
+    let environments = api.consensus.tables().environments();
+    let warnings = environments.iter().filter_map(|record| {
+        let file = record.hidden.iter().find(|file| file.path.ends_with(".sls"))?;
+        Some(ClusterWarning {
+            check: "sources".into(),
+            subject: format!("{}/{}", record.tree, record.name),
+            text: file.to_string(),
+            remedy: "unless that is intended, rename or remove one of the files; `saltern files \
+                     environments` lists the hidden files"
+                .into(),
+            is_error: false,
+        })
+    });
+    warnings.take(HIDDEN_WARNINGS_MAX).collect()
 }

@@ -92,6 +92,11 @@ pub(super) fn fill_in_from_plan(
         });
     }
 
+    // A source may have become stale since the plan was made.
+    let mut stale = tables.revisions().stale;
+    stale.retain(|problem| !revisions.stale.contains(problem));
+    revisions.stale.extend(stale);
+
     Ok(Some(PlanProperties { jid, opened: plan.opened, revisions, by_admin: plan.job.by_admin }))
 }
 

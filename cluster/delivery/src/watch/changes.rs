@@ -14,9 +14,11 @@ use saltern_wire::access::ReadScope;
 use saltern_wire::api::MissingMinion;
 use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, StateSummary};
 use saltern_wire::catalog;
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::ReturnRecord;
 use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
+use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +44,8 @@ struct ChangesBuilder {
     /// The distinct results, keyed by their JSON text. Each has its highest position in any
     /// minion's run order, and its entry in the summary.
     distinct: BTreeMap<String, (usize, GroupedChange)>,
+    /// The stale environments that the minions have reported as used.
+    used_stale: BTreeSet<(TreeKind, Environment)>,
     /// The approximate size of the summary so far.
     bytes: usize,
 }
@@ -88,6 +92,7 @@ pub fn changes(
         notices: tables.job_notices(&stored.job, Some(&readable)),
         plan: None,
         revisions: stored.job.revisions.unwrap_or_default(),
+        stale: Default::default(),
         changes: Default::default(),
         unchanged: Default::default(),
         applied_before: Default::default(),
@@ -97,7 +102,12 @@ pub fn changes(
     };
 
     // Group the returns recorded before the cut-off, and list all other minions as missing.
-    let mut grouping = ChangesBuilder { changes, distinct: BTreeMap::new(), bytes: 0 };
+    let mut grouping = ChangesBuilder {
+        changes,
+        distinct: BTreeMap::new(),
+        used_stale: BTreeSet::new(),
+        bytes: 0,
+    };
     let mut latest_return = stored.opened;
     for (ordinal, minion, progress) in minions.iter().cloned() {
         match tables.return_of(&jid, ordinal)? {
@@ -281,6 +291,8 @@ impl ChangesBuilder {
             return;
         };
 
+        self.add_used_stale(&outcome.value);
+
         // Collect the commands that the minion's templates and states ran.
         let entries = outcome.value.as_object().into_iter().flat_map(|states| states.values());
         let lists =
@@ -317,13 +329,32 @@ impl ChangesBuilder {
         }
     }
 
+    /// Notes which of the job's stale environments the state results `value` report as used. Only
+    /// the names are taken from the return, so a minion cannot invent a problem.
+    fn add_used_stale(&mut self, value: &Value) {
+        let mut entries = value.as_object().into_iter().flat_map(|states| states.values());
+        let Some(reported) = entries.find_map(|entry| entry.get(STALE_KEY)) else { return };
+        let reported: Vec<Staleness> = serde_json::from_value(reported.clone()).unwrap_or_default();
+
+        let used = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
+            reported.iter().any(|stale| stale.tree == tree && stale.environments.contains(name))
+        });
+        for Staleness { tree, environments, .. } in used {
+            self.used_stale.extend(environments.into_iter().map(|name| (tree, name)));
+        }
+    }
+
     /// Returns the summary, with its entries in run order. At equal positions, the entry with more
     /// minions comes first.
     fn finish(self) -> JobChanges {
         let mut distinct: Vec<_> = self.distinct.into_values().collect();
         distinct
             .sort_by_key(|(position, change)| (*position, std::cmp::Reverse(change.minions.len())));
+        let stale = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
+            self.used_stale.contains(&(tree, name.clone()))
+        });
         JobChanges {
+            stale,
             changes: distinct.into_iter().map(|(_, change)| change).collect(),
             ..self.changes
         }

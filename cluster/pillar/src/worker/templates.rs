@@ -124,6 +124,7 @@ fn origin(source: &PillarSourceFile, key: &str) -> Option<PillarOrigin> {
     Some(PillarOrigin {
         environment: source.environment.clone(),
         location: location.to_string(),
+        source: None,
         via,
         value: to_json(&value),
     })

@@ -188,8 +188,15 @@ impl GitPush<'_> {
             // The rank orders the sources of an environment. A push is the only source of its kind,
             // so its index is 0.
             let rank = sources.config.rank(tree, kind, 0);
-            let source =
-                Source { kind, name: branch.into(), rank, layer, commit: Some(new), master: None };
+            let source = Source {
+                kind,
+                name: branch.into(),
+                rank,
+                layer,
+                commit: Some(new),
+                master: None,
+                top_file: None,
+            };
             let forced = !is_fast_forward || self.disables_top_file(&change.environment);
             change = SourceChange { sources: vec![source], subject, notes, forced, ..change };
         }
@@ -229,6 +236,10 @@ impl GitPush<'_> {
                 "environment {tree}/{environment} is updated from branch {name}, not {branch}; \
                  push with the refspec {branch}:{name}"
             )));
+        }
+
+        if update.new.is_some() {
+            require_no_nested_branch(sources, tree, branch)?;
         }
 
         // The branch must be at the expected commit, or already at the new one (a repeated push). A
@@ -280,11 +291,33 @@ fn import(
     Ok(ImportedCommit { layer, subject, notes, stored_bytes, is_fast_forward })
 }
 
+/// Fails if `branch` and a pushed branch have names such as `a` and `a/b`. Git cannot clone a
+/// repository that has both.
+fn require_no_nested_branch(
+    sources: &Sources,
+    tree: TreeKind,
+    branch: &str,
+) -> Result<(), ApiError> {
+    let is_below = |inner: &str, outer: &str| inner.starts_with(&format!("{outer}/"));
+    let records = sources.consensus().tables().environments().into_iter();
+    let all =
+        records.filter(|record| record.tree == tree).flat_map(|record| record.current.sources);
+    let mut pushed = all.filter(|source| source.kind == SourceKind::Push).map(|source| source.name);
+    match pushed.find(|other| is_below(other, branch) || is_below(branch, other)) {
+        Some(other) => Err(invalid(format!(
+            "the branch {branch} collides with the branch {other}, because git cannot have both; \
+             rename one of them"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the branch name in `reference` and the environment that it maps to. Fails unless
 /// `reference` is a branch whose name is valid for both git and Salt.
 fn environment_of(reference: &str) -> Result<(&str, Environment), ApiError> {
     let is_git_name = |name: &&str| {
-        !name.contains("..") && !name.ends_with('.') && !name.ends_with(".lock") && *name != "HEAD"
+        let has_lock = name.split('/').any(|part| part.ends_with(".lock"));
+        !name.contains("..") && !name.ends_with('.') && !has_lock && *name != "HEAD"
     };
     let branch = reference.strip_prefix("refs/heads/").filter(is_git_name);
     let branch = branch.ok_or_else(|| {
@@ -306,7 +339,9 @@ mod tests {
 
     #[test]
     fn a_branch_is_the_environment_of_its_name_except_for_main_and_master() {
-        for (branch, expected) in [("main", "base"), ("master", "base"), ("dev", "dev")] {
+        for (branch, expected) in
+            [("main", "base"), ("master", "base"), ("dev", "dev"), ("a/b", "a/b")]
+        {
             let (_, environment) = environment_of(&format!("refs/heads/{branch}")).unwrap();
 
             assert_eq!(environment.as_str(), expected);
@@ -317,7 +352,9 @@ mod tests {
     fn only_branches_that_git_and_salt_can_both_name_may_be_pushed() {
         let refused = [
             "refs/tags/v1",
-            "refs/heads/feature/x",
+            "refs/heads/feature/.x",
+            "refs/heads/feature//x",
+            "refs/heads/a.lock/x",
             "refs/heads/a..b",
             "refs/heads/dev.",
             "refs/heads/dev.lock",

@@ -192,6 +192,7 @@ impl Remotes {
                         layer,
                         commit: Some(commit),
                         master: None,
+                        top_file: None,
                     });
 
                     change.subject = subject;

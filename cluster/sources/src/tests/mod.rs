@@ -53,6 +53,7 @@ impl Fixture {
             layer: self.cluster.store(self.tree, files),
             commit: None,
             master: None,
+            top_file: None,
         };
 
         SourceChange {

@@ -38,7 +38,10 @@ pub(crate) fn cache_path(url: &str, args: &Args) -> Result<PathBuf, FunctionErro
 pub(crate) fn environment_dir(saltenv: &str) -> Result<PathBuf, ArgumentError> {
     let environment =
         Environment::new(saltenv).map_err(|error| ArgumentError(error.to_string()))?;
-    Ok(format!("{CACHE_DIR}/files/{environment}").into())
+
+    // Keep the environment `a/b` apart from the directory `b` of the environment `a`.
+    let name = environment.as_str().replace('/', "+");
+    Ok(format!("{CACHE_DIR}/files/{name}").into())
 }
 
 /// Returns the directory in which copies of the host's own files are cached.

@@ -26,7 +26,9 @@ use parking_lot::Mutex;
 use saltern_modules::TreeEntry;
 use saltern_sls::BASE;
 use saltern_wire::fetch::{FileRequest, FileResponse, Revisions};
-use std::collections::BTreeMap;
+use saltern_wire::files::TreeKind;
+use saltern_wire::stale::Staleness;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -42,6 +44,8 @@ pub struct RemoteFiles {
     cache: Arc<ObjectCache>,
     /// The git revisions of the state tree that this call has accessed, by Salt environment.
     opened: Mutex<BTreeMap<String, Arc<RemoteRevision>>>,
+    /// The environments that have contributed to this call. See [`Self::mark_used`].
+    used: Mutex<BTreeSet<String>>,
 }
 
 /// The name of the directory in the data directory that caches the masters' files.
@@ -71,6 +75,7 @@ impl RemoteFiles {
             revisions: revisions.map(Ok).map(OnceLock::from).unwrap_or_default(),
             cache: Arc::new(ObjectCache::new(data_dir.join(CACHE_DIR), cache_bytes_max)),
             opened: Mutex::default(),
+            used: Mutex::default(),
         }
     }
 
@@ -107,6 +112,25 @@ impl RemoteFiles {
         }))
     }
 
+    /// Records that the call has used a state or a file of `environment`.
+    ///
+    /// Reading an SLS file does not count by itself. A highstate reads the top file of every
+    /// environment, and must not report a broken branch that gives this minion nothing.
+    pub fn mark_used(&self, environment: &str) {
+        self.used.lock().insert(environment.into());
+    }
+
+    /// Returns the problems of the stale environments that the call has used. `pillar` names those
+    /// that the call's pillar came from.
+    pub fn staleness(&self, pillar: &[String]) -> Vec<Staleness> {
+        let Some(Ok(revisions)) = self.revisions.get() else { return Vec::new() };
+        let used = self.used.lock();
+        Staleness::of_used(&revisions.stale, |tree, name| match tree {
+            TreeKind::Files => used.contains(name.as_str()),
+            TreeKind::Pillar => pillar.iter().any(|used| used == name.as_str()),
+        })
+    }
+
     /// Returns the error message of a failed file transfer in this call, or `None` if no transfer
     /// has failed.
     pub fn failure(&self) -> Option<String> {
@@ -118,6 +142,9 @@ impl RemoteFiles {
     ///
     /// Fails if the file cannot be fetched or cached.
     pub fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
+        if !path.ends_with(".sls") {
+            self.mark_used(environment);
+        }
         self.revision(environment)?.map_or(Ok(None), |revision| revision.file(path))
     }
 
@@ -126,6 +153,10 @@ impl RemoteFiles {
     ///
     /// Fails if a directory cannot be fetched or cached.
     pub fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
+        // The whole environment is listed in order to find SLS files.
+        if !dir.is_empty() {
+            self.mark_used(environment);
+        }
         self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(dir))
     }
 }

@@ -38,6 +38,7 @@ mod requests;
 mod required_files;
 mod roots;
 mod shadow;
+mod stale;
 mod test_mode;
 pub mod testing;
 mod validate;
@@ -113,7 +114,7 @@ pub async fn run(
             drop(stopper_sender.send(stopper))
         })?;
         let result = if needs_engine {
-            Some(engine.call(&call))
+            Some(engine.run_context.with_staleness(&call, engine.call(&call)))
         } else {
             modules::limits::divert(&engine.host, &call)
         };

@@ -252,7 +252,9 @@ impl Engine {
     /// uses local files.
     pub(super) fn revision_of(&self, state: &State) -> Option<String> {
         let environment = state.chunk.get("__env__").map_or_else(|| BASE.into(), python_str);
-        Some(self.run_context.remote.as_ref()?.revision(&environment).ok()??.commit.to_string())
+        let remote = self.run_context.remote.as_ref()?;
+        remote.mark_used(&environment);
+        Some(remote.revision(&environment).ok()??.commit.to_string())
     }
 }
 

@@ -99,13 +99,19 @@ struct PillarExplanation {
     view: PillarView,
 }
 
+/// Returns `location`, followed by the name of its `source` if it has one.
+fn location_in(location: &str, source: Option<&str>) -> String {
+    source.map_or_else(|| location.into(), |source| format!("{location} of {source}"))
+}
+
 impl Printable for PillarExplanation {
     fn document(&self) -> Value {
         document(&self.view)
     }
 
     fn nested(&self) -> String {
-        let line = |PillarOrigin { environment, location, via, value }: &PillarOrigin| {
+        let line = |PillarOrigin { environment, location, source, via, value }: &PillarOrigin| {
+            let location = location_in(location, source.as_deref());
             let via = via.join(", ");
             if via.is_empty() {
                 format!("{location} sets {value}")
@@ -124,8 +130,9 @@ impl Printable for PillarExplanation {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["PLACE", "ENVIRONMENT", "FROM", "VALUE"]);
-        for PillarOrigin { environment, location, via, value } in &self.view.origins {
-            table.row([location.clone(), environment.clone(), via.join(", "), value.to_string()]);
+        for PillarOrigin { environment, location, source, via, value } in &self.view.origins {
+            let location = location_in(location, source.as_deref());
+            table.row([location, environment.clone(), via.join(", "), value.to_string()]);
         }
         table
     }

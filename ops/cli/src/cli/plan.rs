@@ -9,6 +9,7 @@ use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
 use super::{CliError, EXIT_MISSING, Session, lookup};
+use crate::output::style::sanitize;
 use saltern_wire::Map;
 use saltern_wire::api::changes::JobChanges;
 use saltern_wire::api::{SubmitJobRequest, SubmittedJob};
@@ -232,6 +233,9 @@ async fn show_changes(
     }
 
     session.screen.show(&report)?;
+    for stale in &report.stale {
+        session.screen.warn(&sanitize(&stale.to_string()))?;
+    }
 
     // Suggest the next command: apply the plan, or inspect the job.
     match (command, report.plan) {

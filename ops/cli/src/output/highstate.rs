@@ -10,6 +10,7 @@ use anstyle::Style;
 use clap::builder::BoolishValueParser;
 use saltern_wire::Value;
 use saltern_wire::catalog;
+use saltern_wire::stale::STALE_KEY;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -172,10 +173,10 @@ impl Highstate {
             results.is_some_and(|results| results.0.contains(&Some(state.result)))
         };
 
-        // Skip the states that the options hide.
-        if result_is_in(self.state_output_exclude)
-            || (is_clean && (self.output_diff || self.state_verbose == Some(false)))
-        {
+        // Skip the states that the options hide, except the one that warns of stale environments.
+        let is_hidden = result_is_in(self.state_output_exclude)
+            || (is_clean && (self.output_diff || self.state_verbose == Some(false)));
+        if is_hidden && state.data[STALE_KEY].is_null() {
             return String::new();
         }
 

@@ -4,6 +4,7 @@
 use super::MissingMinion;
 use crate::fetch::Revisions;
 use crate::plan::{ChangeCause, PlanId};
+use crate::stale::Staleness;
 use crate::{JobId, LogicalTime, MinionId, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ pub struct JobChanges {
     pub plan: Option<PlanId>,
     /// The revisions of files and pillar that the job uses.
     pub revisions: Revisions,
+    /// The stale environments that at least one minion used.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<Staleness>,
     /// The distinct changes, in the order in which the states run.
     pub changes: Vec<GroupedChange>,
     /// The minions on which no state needs a change.

@@ -1,7 +1,8 @@
 //! The API types for pushing and reading the state tree and the pillar tree.
 
-use crate::environment::{FileRevision, SourceKind};
+use crate::environment::{FileRevision, HiddenFile, SourceKind};
 use crate::files::{Environment, ObjectId, TreeKind};
+use crate::stale::StaleSource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,12 @@ pub struct EnvironmentView {
     pub current: FileRevision,
     /// The names of the reachable masters that have the current revision on disk.
     pub masters: Vec<String>,
+    /// The sources whose changes are not being published.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<StaleSource>,
+    /// Up to 20 files that are not served because another source has the same path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hidden: Vec<HiddenFile>,
     /// Whether the environment was rolled back, and ignores its sources until it is resumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,

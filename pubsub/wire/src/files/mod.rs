@@ -34,8 +34,8 @@ pub enum FormatError {
     TreeKind(String),
     /// The string is not a valid name for an environment.
     #[error(
-        "invalid environment name {0:?}; use 1 to 64 characters from a-z, A-Z, 0-9, '.', '_' and \
-         '-', starting with a letter or digit"
+        "invalid environment name {0:?}; use 1 to 64 characters from a-z, A-Z, 0-9, '.', '_', '-' \
+         and '/', starting with a letter or digit, as in dev or feature/login"
     )]
     Environment(String),
     /// A file or directory name is not allowed. The fields are the name and the reason.

@@ -66,19 +66,24 @@ impl FromStr for TreeKind {
 /// The name of an environment: Salt's `saltenv` or `pillarenv`. The default is `base`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
 #[serde(transparent)]
-#[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"))]
+#[schemars(extend("pattern" = "^[A-Za-z0-9][A-Za-z0-9._/-]{0,63}$"))]
 pub struct Environment(String);
 
 impl Environment {
     /// Validates `text` as the name of an environment.
     ///
-    /// Fails unless it has 1 to 64 ASCII letters, digits, `.`, `_` or `-`, and begins with a letter
-    /// or digit.
+    /// Fails unless it has 1 to 64 ASCII letters, digits, `.`, `_`, `-` or `/`, and begins with a
+    /// letter or digit. As in a git branch, no part after a `/` is empty or begins with `.`.
     pub fn new(text: impl Into<String>) -> Result<Self, FormatError> {
         let text = text.into();
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let starts_alphanumeric = text.starts_with(|first: char| first.is_ascii_alphanumeric());
-        if !starts_alphanumeric || text.len() > NAME_BYTES_MAX || !text.bytes().all(allowed) {
+        let is_valid_part =
+            |part: &str| !part.is_empty() && !part.starts_with('.') && part.bytes().all(allowed);
+        if !starts_alphanumeric
+            || text.len() > NAME_BYTES_MAX
+            || !text.split('/').all(is_valid_part)
+        {
             return Err(FormatError::Environment(truncate_for_message(&text)));
         }
         Ok(Self(text))

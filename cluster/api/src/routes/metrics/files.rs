@@ -15,10 +15,11 @@ struct TreeLabel {
 }
 
 /// Registers, for the file tree and the pillar tree, the revisions that jobs may use and those
-/// missing on this master, the bytes fetched from other masters, and the resets of corrupt
-/// repositories.
+/// missing on this master, the stale environments, the bytes fetched from other masters, and the
+/// resets of corrupt repositories.
 pub(super) fn register(registry: &mut Registry, api: &Api) {
-    let [usable, missing]: [Family<TreeLabel, Gauge>; 2] = Default::default();
+    let environments = api.consensus.tables().environments();
+    let [usable, missing, stale]: [Family<TreeLabel, Gauge>; 3] = Default::default();
     let [fetched, resets]: [Family<TreeLabel, Counter>; 2] = Default::default();
     for tree in TreeKind::ALL {
         let label = TreeLabel { tree: tree.as_str() };
@@ -27,6 +28,10 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         missing.get_or_create(&label).set(stats.missing.cast_signed());
         fetched.get_or_create(&label).inc_by(stats.fetched_bytes);
         resets.get_or_create(&label).inc_by(stats.resets);
+
+        let of_tree = environments.iter().filter(|record| record.tree == tree);
+        let stale_count = of_tree.filter(|record| !record.stale.is_empty()).count();
+        stale.get_or_create(&label).set((stale_count as u64).cast_signed());
     }
 
     registry.register(
@@ -40,6 +45,13 @@ pub(super) fn register(registry: &mut Registry, api: &Api) {
         "The number of revisions that jobs can use but that are missing on this master. The label \
          `tree` is `files` or `pillar`",
         missing,
+    );
+
+    registry.register(
+        "files_environments_stale",
+        "The number of environments with a directory or git remote whose changes are not being \
+         published. The label `tree` is `files` or `pillar`",
+        stale,
     );
 
     registry.register_with_unit(

@@ -1,12 +1,13 @@
 //! The output of the `saltern files` commands in each format.
 
-use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, paint, sanitize};
+use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use crate::output::table::Table;
 use crate::output::{Printable, document};
 use saltern_wire::Value;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, PushResult};
 use saltern_wire::environment::{FileRevision, Source};
 use saltern_wire::rollback::hold_notice;
+use saltern_wire::stale::StaleSource;
 
 /// The output of `files environments`.
 pub(super) struct Environments(pub(super) Vec<EnvironmentView>);
@@ -50,7 +51,7 @@ impl Printable for Environments {
 
     fn nested(&self) -> String {
         let mut text = String::new();
-        for EnvironmentView { tree, name, current, masters, held } in &self.0 {
+        for EnvironmentView { tree, name, current, masters, stale, hidden, held } in &self.0 {
             let holders = if masters.is_empty() {
                 "no reachable master".into()
             } else {
@@ -69,18 +70,33 @@ impl Printable for Environments {
             for source in &current.sources {
                 text += &format!("    {}\n", sanitize(&source_line(source)));
             }
+            for StaleSource { source, since, reason, .. } in stale {
+                let details = sanitize(&format!("since {since}: {source}: {reason}"));
+                text += &format!("    {}   {details}\n", paint(WARN, "stale"));
+            }
+            for file in hidden {
+                text += &format!("    hidden  {}\n", sanitize(&file.to_string()));
+            }
         }
 
         text
     }
 
     fn table(&self) -> Table {
-        let mut table =
-            Table::new(&["TREE", "ENVIRONMENT", "REVISION", "SINCE", "SOURCES", "MASTERS"]);
-        for EnvironmentView { tree, name, current, masters, held } in &self.0 {
+        let mut table = Table::new(&[
+            "TREE",
+            "ENVIRONMENT",
+            "REVISION",
+            "SINCE",
+            "SOURCES",
+            "MASTERS",
+            "STALE SINCE",
+        ]);
+        for EnvironmentView { tree, name, current, masters, stale, held, .. } in &self.0 {
             let kinds: Vec<_> = current.sources.iter().map(|source| source.kind.as_str()).collect();
             let revision = current.commit.short() + if *held { " (held)" } else { "" };
             let since = current.time.to_string();
+            let stale_since = stale.iter().map(|source| source.since).min();
             table.row([
                 tree.to_string(),
                 name.to_string(),
@@ -88,6 +104,7 @@ impl Printable for Environments {
                 since,
                 kinds.join(","),
                 masters.join(","),
+                stale_since.map(|time| time.to_string()).unwrap_or_default(),
             ]);
         }
 

@@ -1,0 +1,167 @@
+//! Stale environments: those with a source whose changes are not being published.
+//!
+//! The replicated record of an environment lists its stale sources. A job carries them with its
+//! revisions, and a state run reports those of the environments that it used (ADR 66).
+
+use crate::LogicalTime;
+use crate::environment::SourceKind;
+use crate::files::{Environment, TreeKind};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The key under which the first state of a run's return lists the run's [`Staleness`].
+pub const STALE_KEY: &str = "__stale__";
+
+/// The maximum length of the reason why a source is stale, in characters. Every job repeats it.
+pub const REASON_CHARS_MAX: usize = 500;
+
+/// The maximum number of distinct problems that a job lists for one tree. The remaining stale
+/// environments share one further entry, which bounds the size of a job.
+const PROBLEMS_MAX: usize = 16;
+
+/// A source of an environment whose changes are not being published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StaleSource {
+    /// The kind of the source.
+    pub kind: SourceKind,
+    /// The name of the directory or remote.
+    pub source: String,
+    /// The cluster time at which the source was first found to be stale.
+    pub since: LogicalTime,
+    /// The reason why the source is not updated, with a suggested fix.
+    pub reason: String,
+}
+
+/// A problem with one source, and the environments that are stale because of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Staleness {
+    /// The tree that the environments belong to: files or pillar.
+    pub tree: TreeKind,
+    /// The names of the stale environments.
+    pub environments: Vec<Environment>,
+    /// The name of the directory or remote.
+    pub source: String,
+    /// The cluster time at which the first of the environments became stale.
+    pub since: LogicalTime,
+    /// The reason why the source is not updated, with a suggested fix.
+    pub reason: String,
+}
+
+impl Staleness {
+    /// Groups the stale `sources` of the environments of `tree` by their problem.
+    pub fn group<'a>(
+        tree: TreeKind,
+        sources: impl IntoIterator<Item = (&'a Environment, &'a StaleSource)>,
+    ) -> Vec<Self> {
+        let mut groups: Vec<Self> = Vec::new();
+        for (environment, stale) in sources {
+            let is_same =
+                |group: &Self| group.source == stale.source && group.reason == stale.reason;
+            let index = groups.iter().position(is_same).unwrap_or(groups.len().min(PROBLEMS_MAX));
+            if index == groups.len() {
+                let (source, reason) = if index < PROBLEMS_MAX {
+                    (stale.source.as_str(), stale.reason.as_str())
+                } else {
+                    ("further sources", "see `saltern files environments` for the reasons")
+                };
+                groups.push(Self {
+                    tree,
+                    environments: Vec::new(),
+                    source: source.into(),
+                    since: stale.since,
+                    reason: reason.into(),
+                });
+            }
+
+            let group = &mut groups[index];
+            group.since = group.since.min(stale.since);
+            if !group.environments.contains(environment) {
+                group.environments.push(environment.clone());
+            }
+        }
+
+        groups
+    }
+
+    /// Narrows `problems` to the environments for which `is_used` returns `true`.
+    pub fn of_used(
+        problems: &[Self],
+        is_used: impl Fn(TreeKind, &Environment) -> bool,
+    ) -> Vec<Self> {
+        let mut used = problems.to_vec();
+        for problem in &mut used {
+            let tree = problem.tree;
+            problem.environments.retain(|name| is_used(tree, name));
+        }
+        used.retain(|problem| !problem.environments.is_empty());
+        used
+    }
+
+    /// Returns the names of the first environments, such as `files/base, files/dev and 3 more`.
+    pub fn names(&self) -> String {
+        const NAMES_MAX: usize = 5;
+        let names = self.environments.iter().take(NAMES_MAX);
+        let names: Vec<_> = names.map(|name| format!("{}/{name}", self.tree)).collect();
+        match self.environments.len().saturating_sub(NAMES_MAX) {
+            0 => names.join(", "),
+            more => format!("{} and {more} more", names.join(", ")),
+        }
+    }
+}
+
+impl fmt::Display for Staleness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { source, since, reason, .. } = self;
+        let verb = if self.environments.len() == 1 { "has" } else { "have" };
+        write!(f, "{} {verb} been stale since {since}: {source}: {reason}", self.names())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Groups environments `e0`, `e1` and so on, each of which is stale for one of `reasons`.
+    fn grouped(reasons: impl IntoIterator<Item = usize>) -> Vec<Staleness> {
+        let stale = |(number, reason): (usize, usize)| {
+            let source = StaleSource {
+                kind: SourceKind::Remote,
+                source: "states.git".into(),
+                since: LogicalTime::ZERO,
+                reason: format!("reason {reason}"),
+            };
+            (Environment::new(format!("e{number}")).unwrap(), source)
+        };
+        let sources: Vec<_> = reasons.into_iter().enumerate().map(stale).collect();
+        Staleness::group(TreeKind::Files, sources.iter().map(|(name, source)| (name, source)))
+    }
+
+    #[test]
+    fn environments_with_the_same_problem_share_an_entry() {
+        let groups = grouped([1, 2, 1]);
+
+        assert_eq!(groups.len(), 2);
+        assert_eq!(
+            groups[0].to_string(),
+            "files/e0, files/e2 have been stale since 1970-01-01T00:00:00.000000Z: states.git: \
+             reason 1"
+        );
+    }
+
+    #[test]
+    fn the_entries_are_bounded_and_still_name_every_environment() {
+        let groups = grouped(0..100);
+
+        assert_eq!(groups.len(), PROBLEMS_MAX + 1);
+        assert_eq!(groups.iter().map(|group| group.environments.len()).sum::<usize>(), 100);
+        assert_eq!(groups[PROBLEMS_MAX].reason, "see `saltern files environments` for the reasons");
+    }
+
+    #[test]
+    fn a_run_is_told_only_of_the_environments_that_it_used() {
+        let used = Staleness::of_used(&grouped([1, 2, 1]), |_, name| name.as_str() == "e2");
+
+        assert_eq!(used.iter().map(Staleness::names).collect::<Vec<_>>(), ["files/e2"]);
+    }
+}
