@@ -72,11 +72,13 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     // hand.
     let stored_grains = dir.grains().unwrap_or_default();
 
-    // The id saved by the last run has priority over the host name, but not over a configured id.
-    let id = match dir.id() {
-        Ok(Some(saved_id)) if config.id_is_hostname => saved_id,
-        _ => config.id.clone(),
-    };
+    // As in Salt, a call saves a derived id, so that it stays the same on a host without an agent.
+    // If the data directory is missing or not writable, each call derives the id again.
+    let saved_id = dir.id().unwrap_or_default();
+    let id = config.effective_id(saved_id.clone());
+    if config.id_is_hostname && saved_id.is_none() && !super::is_placeholder(&id) {
+        drop(dir.store_id(&id));
+    }
 
     let grains = Arc::new(grains::merge_layers(
         &id,

@@ -121,7 +121,7 @@ struct SettingsArgs {
     /// The configuration file [default: /etc/saltern/minion.yaml, if it exists]
     #[arg(short, long, value_name = "FILE", env = "SALTERN_MINION_CONFIG")]
     config: Option<PathBuf>,
-    /// The minion's id [default: the id saved in the data directory, or else the host name]
+    /// The minion's id [default: the id saved in the data directory, or else the host's FQDN]
     #[arg(long)]
     id: Option<String>,
     /// The addresses of masters, separated by commas. The default port is 4506
@@ -279,7 +279,7 @@ fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let dir = MinionDataDir::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
     let saved_id =
         if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
-    let id = saved_id.unwrap_or_else(|| config.id.clone());
+    let id = config.effective_id(saved_id);
     if is_placeholder(&id) {
         let line = format!(
             "cannot use {id} as the minion id, because it is the default name of an unnamed host; \

@@ -22,10 +22,30 @@ saltern_config_loader::keys! {
             /// After you change the id, the minion's key must be accepted under the new id.
             #[key(
                 Text,
-                unset = "The id that is saved in `data_dir`, or else the host name.",
+                unset = "The id that is saved in `data_dir`, or else the host's fully qualified \
+                         name.",
                 example = "web-1"
             )]
             id: String,
+
+            /// A domain that is appended to the id, even to a configured one, unless the id already
+            /// ends in it.
+            #[key(Text, unset = "Nothing is appended.", example = "example.org")]
+            append_domain: String,
+
+            /// Whether an id that is derived from the host's name is converted to lower case.
+            #[key(Boolean, default = "false")]
+            minion_id_lowercase: bool,
+
+            /// The domain to remove from an id that is derived from the host's name, or `true` for
+            /// any domain.
+            #[key(Text, unset = "No domain is removed.", example = "example.org")]
+            minion_id_remove_domain: Value,
+
+            /// Whether the id that is saved in `data_dir` has priority over the host's name. With
+            /// `false`, a host that is renamed gets a new id, under which its key must be accepted.
+            #[key(Boolean, default = "true")]
+            minion_id_caching: bool,
 
             /// Custom grains. They override the grains that the minion detects, but `id` and
             /// `saltern_version` cannot be set. The grains of several files are merged by name.

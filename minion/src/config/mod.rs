@@ -4,6 +4,7 @@
 //! environment and flags, checks them, and returns a [`Config`]. Keys have Salt's names where they
 //! mean the same.
 
+pub mod id;
 pub mod keys;
 pub mod load;
 pub mod publish_port;
@@ -32,9 +33,11 @@ pub const SESSION_PORT_DEFAULT: u16 = 4506;
 pub struct Config {
     /// The id under which the minion requests to have its key accepted.
     pub id: MinionId,
-    /// Whether `id` was derived from the host name because no id is configured. In that case, an id
-    /// saved in the data directory has priority over `id`.
+    /// Whether `id` was derived from the host name because no id is configured. In that case,
+    /// [`Config::effective_id`] gives the real id.
     pub id_is_hostname: bool,
+    /// The rules by which the id is derived.
+    pub id_rules: id::IdRules,
     /// The addresses of the masters to contact first. The minion learns the other masters from the
     /// cluster's master list.
     pub masters: Vec<Address>,
@@ -152,6 +155,7 @@ impl Config {
         Self {
             id,
             id_is_hostname: false,
+            id_rules: id::IdRules::default(),
             masters: Vec::new(),
             publish_port: publish_port::PublishPort::default(),
             ca_fingerprint: None,

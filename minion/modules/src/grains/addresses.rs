@@ -58,6 +58,22 @@ pub(super) fn add(facts: &mut Map) {
     }
 }
 
+/// Returns the fully qualified name of this host, from which Salt derives a minion's id. This is
+/// the first name with a dot that the host's address resolves to, or else its first name.
+///
+/// Returns `None` if the resolver does not know the host, or knows it only as a loopback name such
+/// as `localhost`. Unlike the grain `fqdn`, this uses a reverse lookup.
+pub fn qualified_hostname() -> Option<String> {
+    let forward = Probe::start("getent", &["ahosts", "--", &hostname()]).output();
+    let (address, _) = forward.lines().find_map(parse_entry)?;
+    let reverse = Probe::start("getent", &["hosts", &address.to_string()]).output();
+    let (_, names) = reverse.lines().find_map(parse_entry)?;
+
+    let name = names.iter().find(|name| name.contains('.')).or(names.first())?;
+    let is_loopback = ["localhost", "ip6-", "ipv6-"].iter().any(|start| name.starts_with(start));
+    (!is_loopback).then(|| (*name).to_owned())
+}
+
 /// Returns a map from each interface's name to those of its addresses that satisfy `is_wanted`.
 fn by_interface(interfaces: &[Interface], is_wanted: impl Fn(&IpAddr) -> bool) -> Value {
     let addresses_of = |interface: &Interface| -> Value {

@@ -14,6 +14,7 @@ mod states;
 mod system;
 mod virtualization;
 
+pub use addresses::qualified_hostname;
 pub use differences::{DIFFERING_GRAINS, DifferingGrain};
 pub use edit::{Edit, is_setter};
 pub use facts::{

@@ -1,5 +1,6 @@
 //! Loads the minion's configuration keys, applies the defaults and checks the values.
 
+use super::id::IdRules;
 use super::keys::MinionKeys;
 use super::publish_port::PublishPort;
 use super::states;
@@ -66,9 +67,12 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     let invalid =
         |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
 
+    let id_rules = IdRules::from_keys(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
     let id = match &keys.id {
-        Some(text) => MinionId::new(text.clone()).map_err(|error| invalid("id", &error))?,
-        None => id_from_hostname(hostname).ok_or_else(|| {
+        Some(text) => {
+            MinionId::new(id_rules.with_domain(text)).map_err(|error| invalid("id", &error))?
+        }
+        None => id_rules.derive(hostname).ok_or_else(|| {
             invalid(
                 "id",
                 &"it cannot be derived from the host name; set `id` in the minion's configuration",
@@ -76,7 +80,7 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         })?,
     };
 
-    let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
+    let mut config = Config { id_is_hostname: keys.id.is_none(), id_rules, ..Config::new(id) };
     config.states = states::settings(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
     config.startup = super::startup::StartupSettings::from_keys(&keys)
         .map_err(|(key, cause)| invalid(key, &cause))?;
@@ -136,7 +140,10 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
         config.grains = grains;
     }
 
-    // As in Salt, the grain `master` repeats the configuration key.
+    // As in Salt, the grains `append_domain` and `master` repeat the configuration keys.
+    if let Some(domain) = keys.append_domain {
+        config.grains.entry("append_domain").or_insert(domain.into());
+    }
     if let Some(master) = config.states.options.get("master") {
         config.grains.entry("master").or_insert_with(|| master.clone());
         config.states.salt.grains.clone_from(&config.grains);
@@ -226,15 +233,6 @@ pub(crate) fn build_config(keys: MinionKeys, hostname: &str) -> Result<Config, C
     }
 
     Ok(config)
-}
-
-/// Derives a minion id from a host name by replacing each character that ids do not allow with `-`.
-/// Returns `None` if the result is not a valid id.
-fn id_from_hostname(hostname: &str) -> Option<MinionId> {
-    let sanitize =
-        |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
-    let text: String = hostname.trim().chars().map(sanitize).take(253).collect();
-    MinionId::new(text).ok()
 }
 
 /// Parses the value of the key `mine_functions`, which may have any of Salt's forms:
