@@ -7,6 +7,9 @@
 //! directory, after the job's journal entry is on disk. The executor writes the job's outcome to
 //! the outbox before it reports that the job has ended. Once [`Executor::is_running`] has returned
 //! `false`, the job is not running and never will, so the agent may report it as interrupted.
+//!
+//! The only exception is a job with a [`PendingReboot`]. The agent starts it once more, and its
+//! state run then continues where it had stopped.
 
 use crate::disk_reserve::DataDirProblem;
 use crate::modules::{self, Context, Invocation};
@@ -14,7 +17,7 @@ use crate::outbox;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saltern_states::{RunLocation, StateSettings};
+use saltern_states::{PendingReboot, RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
 use saltern_wire::io::Disk;
@@ -30,6 +33,9 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// The return code of a killed job. It is the shell's exit status after SIGTERM (128 + 15).
+pub const KILLED_RETCODE: i32 = 143;
 
 /// The description of one job that the agent passes to the executor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -166,6 +172,12 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
+    /// Returns the reboot that job `jid` has requested and waits for, if any.
+    fn pending_reboot(&self, jid: JobId) -> Option<PendingReboot> {
+        let _ = jid;
+        None
+    }
+
     /// Adds the results of the states that job `jid` had finished to `outcome`, which reports that
     /// the job was interrupted.
     fn with_partial_results(&self, jid: JobId, outcome: Outcome) -> Outcome {
@@ -276,8 +288,7 @@ pub fn killed_outcome(function: &str, processes: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,
-        // The shell's exit status for a process that was terminated by SIGTERM (128 + 15).
-        retcode: 143,
+        retcode: KILLED_RETCODE,
         value: Value::String(text),
         duration_ms: 0,
     }

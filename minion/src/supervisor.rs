@@ -7,8 +7,12 @@
 //!
 //! **Invariants.** The lock shows whether the supervisor is alive, even if pids are reused. The
 //! start marker is on disk before the function runs, and a supervisor that finds the marker never
-//! runs the job. An agent that gets the lock writes the marker itself before it reports the job as
-//! interrupted, so that a late supervisor does nothing.
+//! runs the job from its start. It only continues a state run that has a [`PendingReboot`]. An
+//! agent that gets the lock writes the marker itself before it reports the job as interrupted, so
+//! that a late supervisor does nothing.
+//!
+//! The agent kills a job with SIGINT. SIGTERM comes from a host that is shutting down, and
+//! interrupts the job unless the job has requested that reboot.
 //!
 //! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
 //! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
@@ -18,7 +22,8 @@
 
 use crate::dir::MinionDataDir;
 use crate::disk_reserve::{DataDirProblem, Reserve};
-use crate::executor::{Executor, JobSpec, killed_outcome};
+use crate::executor::{Executor, JobSpec, KILLED_RETCODE, killed_outcome};
+use crate::job_rules::terminated_outcome;
 use crate::modules::job_processes::{self, JOB_VARIABLE};
 use crate::modules::{self, Context, FunctionError};
 use crate::{grains, outbox};
@@ -26,10 +31,10 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_states::masters::SocketMasters;
-use saltern_states::{KnownSecrets, RunLocation};
+use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
-use saltern_wire::job::Outcome;
+use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::limits::JOB_BYTES_MAX;
 use saltern_wire::{JobId, Map, decode, encode, fault_point};
 use std::fs::File;
@@ -106,6 +111,13 @@ impl Executor for SupervisedExecutor {
 
     fn start(&self, spec: JobSpec, _: Context, ended: UnboundedSender<JobId>) -> io::Result<()> {
         let jid = spec.jid;
+
+        // After a reboot, the pid in the start marker may belong to any process.
+        if spec.pid != 0 {
+            let marker = JobSpec { pid: 0, host: None, ..spec.clone() };
+            self.dir.disk().replace(&self.dir.job_started(jid), &encode(&marker))?;
+        }
+
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("supervise").arg("--data-dir").arg(self.dir.root());
         command.env(JOB_VARIABLE, jid.to_string());
@@ -159,6 +171,10 @@ impl Executor for SupervisedExecutor {
         saltern_states::progress(self.dir.root(), jid)
     }
 
+    fn pending_reboot(&self, jid: JobId) -> Option<PendingReboot> {
+        PendingReboot::load(self.dir.root(), jid)
+    }
+
     fn with_partial_results(&self, jid: JobId, outcome: Outcome) -> Outcome {
         saltern_states::with_partial_results(self.dir.root(), jid, outcome)
     }
@@ -177,15 +193,22 @@ impl Executor for SupervisedExecutor {
     }
 
     fn kill(&self, jid: JobId) -> io::Result<bool> {
-        if self.try_lock_job(jid)?.is_some() {
-            return Ok(false);
+        if let Some(_lock) = self.try_lock_job(jid)? {
+            // A job that waits for its reboot has no process.
+            let waiting = self.pending_reboot(jid).and_then(|_| self.started_job(jid));
+            let Some(spec) = waiting else { return Ok(false) };
+            PendingReboot::discard(self.dir.root(), jid)?;
+            let outcome = self.with_partial_results(jid, killed_outcome(&spec.function, ""));
+            outbox::write(self.dir.disk().as_ref(), &self.dir.outbox(), jid, &outcome)
+                .map_err(io::Error::other)?;
+            return Ok(true);
         }
 
         // The lock is held, so the pid in the start marker belongs to the live supervisor.
         let pid =
             self.started_job(jid).and_then(|spec| Pid::from_raw(i32::try_from(spec.pid).ok()?));
         let Some(pid) = pid else { return Ok(false) };
-        match kill_process(pid, Signal::TERM) {
+        match kill_process(pid, Signal::INT) {
             Ok(()) => Ok(true),
             Err(Errno::SRCH) => Ok(false),
             Err(error) => Err(error.into()),
@@ -256,12 +279,14 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     let path = dir.job_started(jid);
     let marker =
         dir.disk().read(&path, JOB_SPEC_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
-    if marker.is_some() {
+    let is_continued = PendingReboot::load(dir.root(), jid).is_some();
+    if marker.is_some() && !is_continued {
         return Err(SuperviseError::AlreadyStarted(jid));
     }
 
-    // Handle SIGTERM before writing the start marker, because every started job must get an
+    // Handle signals before writing the start marker, because every started job must get an
     // outcome.
+    let mut kill = signal(SignalKind::interrupt()).map_err(disk_error("SIGINT".into()))?;
     let mut sigterm = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
     let (grains, settings) = spec.host.take().unwrap_or_default();
     spec.pid = std::process::id();
@@ -297,10 +322,21 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     };
     fault_point!("job.run.before");
 
-    // Run the function, unless `saltutil.kill_job` sends SIGTERM first.
-    let outcome = tokio::select! {
+    // Run the function, unless a signal arrives first.
+    let mut outcome = tokio::select! {
         biased;
         _ = sigterm.recv() => {
+            // The run has asked for this shutdown, and the next agent continues it.
+            if PendingReboot::load(dir.root(), jid).is_some() {
+                return Ok(());
+            }
+
+            let processes = job_processes::kill_in_own_session(&jid.to_string());
+            let outcome = terminated_outcome(&spec.function, &processes);
+            let outcome = KnownSecrets::load(dir.root()).masked(outcome);
+            saltern_states::with_partial_results(dir.root(), jid, outcome)
+        }
+        _ = kill.recv() => {
             let outcome = killed_outcome(&spec.function, &job_processes::kill_in_own_session(&jid.to_string()));
             let outcome = KnownSecrets::load(dir.root()).masked(outcome);
             saltern_states::with_partial_results(dir.root(), jid, outcome)
@@ -310,8 +346,18 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         }
     };
 
+    // If a run could not continue after its reboot, report the states from before it.
+    if is_continued && !outcome.value.is_object() && outcome.retcode != KILLED_RETCODE {
+        let message = outcome.value.get(0).unwrap_or(&outcome.value).clone();
+        let interrupted = Outcome { kind: OutcomeKind::Interrupted, value: message, ..outcome };
+        outcome = saltern_states::with_partial_results(dir.root(), jid, interrupted);
+    }
+
     fault_point!("job.run.after");
     write_outcome_with_retries(&dir, jid, &outcome).await?;
+
+    // If this fails, the files are removed with the job's markers.
+    drop(PendingReboot::discard(dir.root(), jid));
     drop(lock);
     Ok(())
 }

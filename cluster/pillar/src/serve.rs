@@ -10,13 +10,15 @@ use crate::cache::EncodedPillar;
 use crate::error::RenderError;
 use crate::handle::Pillars;
 use crate::render::RenderRequest;
+use saltern_consensus::pki::secrets::DataKeys;
 use saltern_wire::files::Environment;
 use saltern_wire::job::{Job, Progress};
 use saltern_wire::limits::PILLAR_PART_BYTES_MAX;
-use saltern_wire::pillar::{LABELS_GRAIN, PillarPart, PillarRequest};
+use saltern_wire::pillar::{LABELS_GRAIN, PillarPart, PillarRequest, RebootKey};
 use saltern_wire::plan::{APPLY_PLAN, PlanId};
 use saltern_wire::session::CallError;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Ordinal};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,8 +81,20 @@ impl Pillars {
         ordinal: Ordinal,
         request: PillarRequest,
     ) -> Result<PillarPart, RenderError> {
-        let PillarRequest { job, environment, saltenv, asked: request_id, offset, controls_only } =
-            request;
+        if request.reboot_key_only {
+            let key = self.reboot_key(request.job, ordinal).await?;
+            return Ok(controls_part(json!(key).to_string().as_bytes(), request.offset));
+        }
+
+        let PillarRequest {
+            job,
+            environment,
+            saltenv,
+            asked: request_id,
+            offset,
+            controls_only,
+            ..
+        } = request;
         let job = match job {
             Some(jid) => Some(self.job_awaiting_return(jid, ordinal).await?),
             None => None,
@@ -102,6 +116,28 @@ impl Pillars {
             Err(RenderError::Broken { .. }) if controls_only => Ok(controls_part(b"null", offset)),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the key with which the minion `ordinal` seals the run of `job` across a reboot, or
+    /// `None` unless that job waits for the minion's return.
+    async fn reboot_key(
+        &self,
+        job: Option<JobId>,
+        ordinal: Ordinal,
+    ) -> Result<Option<RebootKey>, RenderError> {
+        let Some(jid) = job else { return Ok(None) };
+
+        // Another master may just have recorded a return or a kill.
+        self.catch_up().await?;
+        let tables = self.master.tables();
+        let progress = tables.progress_of(&jid, ordinal)?;
+        if !matches!(progress, Some((Progress::Waiting | Progress::Accepted, _))) {
+            return Ok(None);
+        }
+
+        let keys = DataKeys::load(tables, &self.master.ring)?;
+        let key = keys.derive(&format!("reboot of minion {} for job {jid}", ordinal.0));
+        Ok(Some(RebootKey { key, is_killed: tables.is_killed(&jid) }))
     }
 
     /// Builds the request to render the pillar of `minion`. This decides which Git revisions of the

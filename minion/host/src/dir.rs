@@ -14,6 +14,8 @@
 //!   journal      every job that the minion accepted (see `journal`)
 //!   outbox/JID   every job outcome that is not committed yet (see `outbox`)
 //!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)
+//!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot
+//!   startup_reboot            when `startup_states` last rebooted the host
 //!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```
 //!
@@ -177,6 +179,16 @@ impl MinionDataDir {
     /// Returns the path of the file in which job `jid` saves the results of its states as it runs.
     pub fn job_results(&self, jid: JobId) -> PathBuf {
         self.jobs().join(format!("{jid}.results"))
+    }
+
+    /// Returns the path of the file that exists while job `jid` waits for the host to reboot.
+    pub fn job_reboot(&self, jid: JobId) -> PathBuf {
+        self.jobs().join(format!("{jid}.reboot"))
+    }
+
+    /// Returns the path of the file that holds the sealed state run of job `jid` during a reboot.
+    pub fn job_sealed_run(&self, jid: JobId) -> PathBuf {
+        self.jobs().join(format!("{jid}.sealed"))
     }
 
     /// Returns the ID under which the minion last ran, or `None` if it has never run.
@@ -345,7 +357,13 @@ impl MinionDataDir {
     ///
     /// Fails if a file cannot be removed.
     pub fn remove_job_markers(&self, jid: JobId) -> Result<(), DataDirError> {
-        for path in [self.job_results(jid), self.job_started(jid), self.job_lock(jid)] {
+        for path in [
+            self.job_reboot(jid),
+            self.job_sealed_run(jid),
+            self.job_results(jid),
+            self.job_started(jid),
+            self.job_lock(jid),
+        ] {
             self.disk.remove(&path).map_err(|source| DataDirError::Disk { path, source })?;
         }
         Ok(())

@@ -25,7 +25,7 @@ static STATE_PAGES: &[&str] = pages! { "states":
     file gem git grains group host ini iptables kmod locale module mount mysql_database mysql_grants
     mysql_user pip pkg pkgrepo postgres_database postgres_extension postgres_privileges
     postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts supervisord
-    sysctl test timezone user virtualenv webutil
+    sysctl system test timezone user virtualenv webutil
 };
 
 /// The two kinds of function. They are documented separately, because some names, such as

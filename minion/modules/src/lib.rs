@@ -67,8 +67,10 @@ mod timezone;
 pub mod unknown_arguments;
 mod webutil;
 
+pub use file::accumulated::Accumulators;
 pub use module::module_run_calls;
 pub use saltern_host::*;
+pub use system::{REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
 
 use saltern_wire::Value;
 use saltern_wire::cast;
@@ -168,6 +170,7 @@ pub const STATES: &[&[StateFunction]] = &[
     ssh_known_hosts::STATES,
     supervisord::STATES,
     sysctl::STATES,
+    system::STATES,
     test::STATES,
     timezone::STATES,
     webutil::STATES,

@@ -15,6 +15,9 @@ use saltern_wire::catalog::{self, ParameterKind};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
+const REBOOT_WARNING: &str = "The function system.reboot interrupts this run; use the state \
+                              system.reboot to continue the run after the reboot";
+
 const RUN: StateFunction = StateFunction {
     name: "module.run",
     parameters: parameters!("name, **kwargs"),
@@ -130,6 +133,18 @@ fn parse_old_syntax(args: &Args) -> Result<Invocation, ArgumentError> {
 /// Checks `module.run`. Only calling the functions shows what changes, so the result is always
 /// "may change".
 fn check_run(_: &Host, args: &Args) -> CheckResult {
+    let mut calls = Vec::from_iter(parse_new_syntax(args).into_iter().map(|(_, call)| call));
+    calls.extend(parse_old_syntax(args));
+    let reboots_now = calls.iter().any(|call| {
+        call.function == "system.reboot" && call.arguments.is_empty() && call.keywords.is_empty()
+    });
+
+    let outcome = prepare_calls(args)?;
+    Ok(if reboots_now { outcome.with_warning(REBOOT_WARNING) } else { outcome })
+}
+
+/// Returns the change that makes the calls of a `module.run` state.
+fn prepare_calls(args: &Args) -> CheckResult {
     args.reject_keyword(
         "returner",
         "returners are not supported, so read the result from the job's \

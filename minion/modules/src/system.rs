@@ -3,9 +3,27 @@
 
 use crate::timezone::{format_time, now};
 use crate::validate::join_lines;
-use crate::{Args, ArgumentError, Function, FunctionError, FunctionResult, Host, HostMut};
+use crate::{
+    Args, ArgumentError, CheckOutcome, CheckResult, Function, FunctionError, FunctionResult, Host,
+    HostMut, StateFunction, StateResult, parameters,
+};
 use jiff::fmt::strtime;
 use serde_json::json;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// The name of the state that reboots the host in the middle of a run.
+pub const REBOOT_STATE: &str = "system.reboot";
+
+/// The hidden argument that is true if a reboot state has `watch` or `listen`, and therefore only
+/// reacts to changes.
+pub const REACTS_ONLY_ARGUMENT: &str = "__reacts_only__";
+
+/// The default time that a host may take to reboot. A server's firmware alone can need ten minutes.
+const REBOOT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1800);
+
+/// The longest time that a host may take to reboot. No other state run starts meanwhile.
+const REBOOT_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const MACHINE_INFO: &str = "/etc/machine-info";
 const DESCRIPTION: &str = "PRETTY_HOSTNAME=";
@@ -25,6 +43,42 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("system.set_computer_name", set_name),
     Function::writes("system.shutdown", |host, args| shutdown(host, args, "-h")),
 ];
+
+pub(crate) const STATES: &[StateFunction] =
+    &[StateFunction::new(REBOOT_STATE, parameters!("name, timeout: any=None"), check_reboot)
+        .on_watch(request_reboot)];
+
+/// The timeout of a reboot that a state has just requested. The state only leaves this request in
+/// the run's data. The state engine saves the run and reboots the host.
+#[derive(Default)]
+pub struct RebootRequest(pub Cell<Option<Duration>>);
+
+fn check_reboot(host: &Host, args: &Args) -> CheckResult {
+    let request = request_reboot(host, args)?;
+    if args.internal(REACTS_ONLY_ARGUMENT).is_some_and(|flag| *flag == true) {
+        return CheckOutcome::in_sync("The host reboots only if a watched state changes");
+    }
+    Ok(request)
+}
+
+fn request_reboot(_: &Host, args: &Args) -> CheckResult {
+    let timeout = args.seconds("timeout")?.unwrap_or(REBOOT_TIMEOUT_DEFAULT);
+    if timeout < Duration::from_secs(1) || timeout > REBOOT_TIMEOUT_MAX {
+        let seconds = timeout.as_secs_f64();
+        return Err(ArgumentError(format!(
+            "argument timeout must be between 1 and 86400 seconds, not {seconds}"
+        ))
+        .into());
+    }
+
+    let predicted = StateResult::new("The host is set to be rebooted", json!({"reboot": true}));
+    CheckOutcome::may_change(predicted, move |host| {
+        host.run_data::<RebootRequest>().0.set(Some(timeout));
+
+        // The engine replaces this result when it takes the request.
+        Ok(StateResult::failure("The host was not rebooted"))
+    })
+}
 
 fn shutdown(host: &HostMut, args: &Args, flag: &str) -> FunctionResult {
     let when =

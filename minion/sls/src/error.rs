@@ -1,6 +1,7 @@
 //! The error type for rendering and compiling SLS files. An error has a kind, a message and a
 //! location in the source.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use std::sync::Arc;
 pub const USE_BRIDGE: &str = "is not built in; set `salt_bridge: true` to run it with stock Salt";
 
 /// A location in an SLS tree: a file and a line in it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceLocation {
     /// The environment of the file. `None` if it is unknown, or if the tree has only `base`.
     pub environment: Option<Arc<String>>,

@@ -88,6 +88,8 @@ pub(super) struct RunningJob {
     pub(super) unwritten_outcome: Option<Box<Outcome>>,
     /// The token that cancels the job, if the job runs inside the agent's process.
     pub(super) token: Option<CancellationToken>,
+    /// The latest reboot after which this agent has started the job again.
+    pub(super) continued_after: Option<saltern_states::PendingReboot>,
 }
 
 /// The complete state of the minion's agent, which its event loop owns.
@@ -635,6 +637,8 @@ impl AgentCore {
             let progress =
                 self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
             self.report.progress = progress;
+            let reboot = self.state_runs().find_map(|jid| self.announcement_of_reboot(jid));
+            self.report.reboot = reboot;
             self.next_progress = None;
         }
         if self.next_progress.is_none() && self.state_runs().next().is_some() {

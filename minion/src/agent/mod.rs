@@ -32,6 +32,7 @@ mod incoming;
 mod loop_handle;
 mod loop_requests;
 mod outcomes;
+mod reboot;
 mod relay;
 mod run;
 mod stall;

@@ -85,6 +85,7 @@ impl AgentCore {
         match self.executor.is_running(jid) {
             Ok(true) => {}
             Ok(false) if self.collect_outcome(jid) => {}
+            Ok(false) if self.continue_after_reboot(jid) => {}
             Ok(false) => self.interrupt(jid),
             Err(error) => self.log_refusal(
                 "jobs_unreadable",

@@ -229,6 +229,11 @@ saltern_config_loader::keys! {
             #[key(Boolean, default = "false")]
             failhard: bool,
 
+            /// The longest time that a state run may take, unless it is called with `time_limit`.
+            /// The running state is then cut off, and the remaining states fail. 0 means no limit.
+            #[key(Integer, default = "0")]
+            state_time_limit_seconds: u64,
+
             /// Whether every state run is a dry run, unless it is called with `test=False`. Plans,
             /// deployments and `startup_states` are then not applied, and fail.
             #[key(Boolean, default = "false")]

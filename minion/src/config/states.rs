@@ -112,6 +112,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("pillarenv", json!(keys.pillarenv)),
         ("failhard", json!(keys.failhard)),
         ("test", json!(keys.test)),
+        ("state_time_limit_seconds", json!(keys.state_time_limit_seconds)),
         ("state_aggregate", json!(keys.state_aggregate)),
         ("nodegroups", json!(keys.nodegroups)),
         ("jinja_env", json!(keys.jinja_env)),

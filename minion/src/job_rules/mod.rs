@@ -454,5 +454,16 @@ pub fn interrupted_outcome(function: &str) -> Outcome {
     }
 }
 
+/// Builds the outcome of a job whose process received SIGTERM, as it does when the host shuts down.
+/// `processes` is a sentence about the job's child processes.
+pub fn terminated_outcome(function: &str, processes: &str) -> Outcome {
+    let text = format!(
+        "{function} was interrupted by SIGTERM, probably because the host shut down. {processes} \
+         It may have made some of its changes and was not restarted; check the host before you run \
+         it again."
+    );
+    Outcome { value: Value::String(text), ..interrupted_outcome(function) }
+}
+
 #[cfg(test)]
 mod tests;

@@ -22,6 +22,7 @@ mod run;
 mod secrets;
 mod settings;
 
+pub use run::PendingReboot;
 pub use run::{
     Engine, RunLocation, STACK_BYTES, arguments_for, assess, progress, run, testing,
     with_partial_results,

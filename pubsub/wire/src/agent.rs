@@ -42,6 +42,10 @@ pub struct AgentReport {
     /// The id of the job that is running Salt states, and the state that the job has reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<(JobId, String)>,
+    /// The job for which the host is about to reboot, and the time in milliseconds that the host
+    /// may take to come back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reboot: Option<(JobId, u64)>,
     /// The reason why the agent cannot subscribe to the fan-out (the PUB socket) of this session's
     /// master. While this is set, the master sends every job and every keepalive through the
     /// session.
@@ -95,6 +99,7 @@ impl AgentReport {
             trouble: self.trouble.as_deref().map(sanitize),
             congestion_refusal: self.congestion_refusal.as_deref().map(sanitize),
             progress: self.progress.as_ref().map(|(jid, text)| (*jid, sanitize(text))),
+            reboot: self.reboot,
             fanout_error: self.fanout_error.as_deref().map(sanitize),
         }
     }

@@ -84,6 +84,20 @@ pub struct PillarRequest {
     /// does not render.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub controls_only: bool,
+    /// Whether to send only the [`RebootKey`] of `job`, as JSON. The master sends `null` if that job
+    /// no longer waits for the minion's return.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reboot_key_only: bool,
+}
+
+/// The key with which a minion seals a state run across a reboot (ADR 69). The minion never stores
+/// it, and the masters send it only until the minion has returned the job.
+#[derive(Serialize, Deserialize)]
+pub struct RebootKey {
+    /// The key, which differs for each job and minion.
+    pub key: [u8; 32],
+    /// Whether an operator has killed the job, so that the run must not continue.
+    pub is_killed: bool,
 }
 
 /// The keys of a pillar that control the minion itself, and not just its templates (ADR 63).

@@ -2,10 +2,11 @@
 //! it.
 
 use crate::Value;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// The result of one state, with the fields of Salt's state return.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateResult {
     /// Whether the state succeeded. `None` if a dry run found that it would change something.
     pub result: Option<bool>,

@@ -45,6 +45,12 @@ impl Tables {
         live.index.open.get(jid).and_then(open_batch_view)
     }
 
+    /// Returns whether the job `jid` is still open and has been killed.
+    pub fn is_killed(&self, jid: &JobId) -> bool {
+        let live = self.live();
+        live.index.open.get(jid).is_some_and(|open| open.is_killed())
+    }
+
     /// Returns whether the minion `ordinal` may start the batched job `jid`.
     ///
     /// Call this only after the minion's acceptance has been applied to these tables. Before that,

@@ -107,6 +107,13 @@ impl DataKeys {
         SealedValue { epoch: self.epoch, key: self.current, bytes }
     }
 
+    /// Derives a key for `purpose` from the current data key. Every master derives the same key,
+    /// until the state secret is rotated.
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
+        let parent = blake3::derive_key("saltern 2026 derived key", &*self.keys[&self.current.0]);
+        blake3::keyed_hash(&parent, purpose.as_bytes()).into()
+    }
+
     /// Decrypts the value of a secret.
     ///
     /// Fails with `Unreadable` if its data key is unknown or does not decrypt it.

@@ -40,6 +40,9 @@ pub(super) fn fill_in_from_plan(
         return Ok(None);
     }
 
+    // The time limit does not change what the plan does, so the caller may choose another one.
+    let time_limit = call.keywords.shift_remove_entry("time_limit");
+
     // `within` is an optional cut-off: only returns recorded within this time after the plan was
     // opened belong to the plan.
     let PlanId { jid, within } =
@@ -68,6 +71,7 @@ pub(super) fn fill_in_from_plan(
     call.arguments =
         [PlanId { jid, within }.to_string().into()].into_iter().chain(plan.job.arguments).collect();
     call.keywords = plan.job.keywords;
+    call.keywords.extend(time_limit);
     *targets &= plan.expected;
 
     // The plan pins one Git commit for each environment. A commit is usable while the cluster

@@ -473,6 +473,7 @@ mod tests {
                 fanout_error: None,
                 congestion_refusal: None,
                 progress: None,
+                reboot: None,
             },
             attached_to: Some("m2".into()),
             offer_again_ms: 2_000,

@@ -15,6 +15,7 @@ use saltern_wire::master::MasterList;
 use saltern_wire::{JobId, LogicalTime, MasterId, MinionId, Ordinal};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// An error while building the view of a job.
 #[derive(Debug, thiserror::Error)]
@@ -282,14 +283,20 @@ pub fn missing(
 
     // If the minion reports what it is doing for this job, that activity is the reason.
     let whereabouts = presence.where_is(&minion);
-    let activity = activity(progress, &whereabouts, jid);
+    let now = tables.time();
+    let back_by = reboot_deadline(progress, &whereabouts, jid, now);
+    let reboot_remaining_ms = back_by.map(|time| cast::millis(time.since(now)));
+    let activity = match back_by {
+        Some(time) => Some(format!("rebooting, expected back by {time}")),
+        None => activity(progress, &whereabouts, jid),
+    };
     let reason = match &activity {
         Some(activity) => format!("delivered, still {activity}"),
         None => reason(progress, &whereabouts),
     };
     let presence =
         (depends_on_presence || progress == Progress::Held).then_some(whereabouts.presence);
-    MissingMinion { minion, state: progress, reason, presence, activity, reboot_remaining_ms: None }
+    MissingMinion { minion, state: progress, reason, presence, activity, reboot_remaining_ms }
 }
 
 /// Describes how far a minion has come with the job `jid`.
@@ -308,6 +315,25 @@ fn activity(progress: Progress, whereabouts: &MinionPresence, jid: JobId) -> Opt
         }
         Some(_) | None => whereabouts.trouble.is_none().then(|| "running".to_owned()),
     }
+}
+
+/// Returns the time by which a minion that reboots for the job `jid` should be back.
+///
+/// Returns `None` if the minion has announced no such reboot, or is overdue at `now`.
+fn reboot_deadline(
+    progress: Progress,
+    whereabouts: &MinionPresence,
+    jid: JobId,
+    now: LogicalTime,
+) -> Option<LogicalTime> {
+    let (job, timeout_ms) = whereabouts.reboot?;
+    let departed = match whereabouts.presence {
+        Presentness::Disconnected => whereabouts.since?,
+        Presentness::Connected | Presentness::Unknown => now,
+    };
+
+    let deadline = departed.plus(Duration::from_millis(timeout_ms));
+    (progress == Progress::Accepted && job == jid && now < deadline).then_some(deadline)
 }
 
 /// Returns the name of the master `id`, or `master-<id>` if the master list no longer contains it.
@@ -365,6 +391,7 @@ mod tests {
                 fanout_error: None,
                 congestion_refusal: None,
                 progress: None,
+                reboot: None,
             };
             assert_eq!(reason(progress, &whereabouts), expected_reason);
         }

@@ -5,14 +5,22 @@
 
 use crate::{Args, CheckOutcome, CheckResult, FunctionError, Host, python};
 use saltern_wire::{Map, Value};
+use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 
 /// The lists of text that the `file.accumulated` states of the current state run have collected.
-#[derive(Default)]
-struct Accumulators(RefCell<Vec<Accumulator>>);
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Accumulators(RefCell<Vec<Accumulator>>);
+
+impl Accumulators {
+    /// Replaces the collected text with that of `saved`.
+    pub fn restore(&self, saved: Self) {
+        self.0.replace(saved.0.into_inner());
+    }
+}
 
 /// A named list of text items that are collected for one file.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Accumulator {
     file: String,
     name: String,

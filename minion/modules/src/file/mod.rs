@@ -7,7 +7,7 @@
 //! Symlinks are followed only where [`crate::paths`] considers it safe. File names need not be
 //! valid UTF-8.
 
-mod accumulated;
+pub(crate) mod accumulated;
 mod attributes;
 mod block;
 pub(crate) mod cache;

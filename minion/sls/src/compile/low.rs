@@ -6,12 +6,13 @@ use super::reaction::Reaction;
 use crate::data::{Value, items, list_of, map_of, pairs, python_str};
 use crate::error::SourceLocation;
 use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The state modules that react to `watch`. For a state of any other module, `watch` acts as
 /// `require`.
-const WATCH_MODULES: [&str; 12] = [
+const WATCH_MODULES: [&str; 13] = [
     "at",
     "cmd",
     "docker_container",
@@ -23,11 +24,12 @@ const WATCH_MODULES: [&str; 12] = [
     "pkg",
     "service",
     "supervisord",
+    "system",
     "test",
 ];
 
 /// One call of a state function, which Salt calls a low chunk.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     /// The ID of the state's declaration.
     pub id: String,
@@ -43,6 +45,7 @@ pub struct State {
     pub location: SourceLocation,
     /// The complete low chunk under Salt's keys: arguments, requisites, `__id__`, `__env__` and so
     /// on.
+    #[serde(with = "crate::data::saved::by_name")]
     pub chunk: IndexMap<String, Value>,
     /// The state's position in the `names` list of its declaration, counted from 1. Zero if the
     /// declaration has no `names`.
@@ -52,7 +55,7 @@ pub struct State {
 }
 
 /// The low state: the compiled states of one run, and the order in which they run.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Low {
     pub(crate) states: Vec<Arc<State>>,
     /// The steps of the run in execution order. Each refers to a state by its index in `states`.
@@ -182,6 +185,11 @@ impl Low {
     /// Returns the states in the order in which they run.
     pub fn states(&self) -> impl Iterator<Item = &State> {
         self.steps.iter().filter(|step| !step.is_dry_run).map(|step| &*self.states[step.state])
+    }
+
+    /// Returns the states that listen to another state, through `listen` or its `listen_in`.
+    pub fn listening_states(&self) -> impl Iterator<Item = &State> {
+        self.listeners.iter().map(|(listener, _)| &*self.states[*listener])
     }
 
     /// Returns the low chunks in the format of `state.show_lowstate`. The target of a `prereq`

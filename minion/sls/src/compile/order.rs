@@ -13,6 +13,7 @@ use super::requisite::{REQUISITES, Requisite, StateReference};
 use crate::data::{Value, fnmatch, is_glob, python_str};
 use crate::error::Error;
 use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ const LAST_ORDER_OFFSET: f64 = 1_000_000.0;
 type StepKey = (usize, bool);
 
 /// One step of a state run: either the real run of a state, or its dry run for a `prereq`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Step {
     /// The index of the state in the run's list of states.
     pub state: usize,

@@ -2,12 +2,13 @@
 
 use crate::data::{Value, pairs, python_str};
 use crate::error::{Error, SourceLocation};
+use serde::{Deserialize, Serialize};
 
 /// The kind of requisite by which one state depends on another.
 ///
 /// The variants are in ascending order of the priority (weight) that Salt gives them. The priority
 /// decides which dependents can move a state earlier in the run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Requisite {
     Onfail,
     OnfailAny,

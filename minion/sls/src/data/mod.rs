@@ -13,6 +13,7 @@ mod emit;
 mod merge;
 mod pack;
 pub(crate) mod python;
+pub(crate) mod saved;
 pub(crate) mod values;
 pub(crate) mod yaml;
 

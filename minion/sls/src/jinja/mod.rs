@@ -51,6 +51,7 @@ use parking_lot::Mutex;
 use saltern_wire::Value as Json;
 use saltern_wire::function::Invocation;
 use saltern_wire::master_options::JINJA_SWITCHES;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -137,14 +138,17 @@ pub trait Host: Send + Sync {
 }
 
 /// The data of the minion for which templates are rendered. All three fields are maps.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Minion {
     /// The minion's grains.
+    #[serde(with = "crate::data::saved")]
     pub grains: Value,
     /// The minion's pillar.
+    #[serde(with = "crate::data::saved")]
     pub pillar: Value,
     /// The minion's configuration under Salt's option names, including `id`. Templates see it as
     /// `opts`.
+    #[serde(with = "crate::data::saved")]
     pub options: Value,
 }
 

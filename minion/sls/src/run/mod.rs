@@ -16,6 +16,7 @@
 //! [`Run::detach`].
 
 mod conditions;
+mod interruption;
 mod owed;
 mod parallel;
 mod replay;
@@ -30,6 +31,7 @@ use crate::compile::{Low, ReactionKind, State, Step};
 use replay::StepReplay;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, StateResult, Value};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +86,7 @@ pub struct StateCall {
 }
 
 /// The result of performing a [`Call`].
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The result of a state function.
     State(StateResult),
@@ -95,7 +97,7 @@ pub enum Outcome {
 }
 
 /// A state that has finished, with its result and timing.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct FinishedState {
     /// The state. For a reaction to `listen`, this is a copy with the ID `listener_ID`.
     pub state: Arc<State>,
@@ -123,7 +125,7 @@ pub struct FinishedState {
 }
 
 /// The options of a state run.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct StateRunOptions {
     /// Whether this is a dry run (`test=True`), which changes nothing.
     pub test: bool,
@@ -137,8 +139,14 @@ pub struct StateRunOptions {
 
 /// A state run in progress. The caller drives it by calling [`Run::next`] and [`Run::handle`] in
 /// turn.
+#[derive(Serialize, Deserialize)]
 pub struct Run {
     low: Low,
+    /// The number of states that `low` had before the reactions to `listen` were added.
+    declared_count: usize,
+    /// The time that had passed when the run continued after a reboot. It is added to the times
+    /// that the caller passes in.
+    time_before: Duration,
     options: StateRunOptions,
     /// The index of the current step in `low.steps`.
     step: usize,
@@ -167,6 +175,8 @@ impl Run {
     /// Creates a run that has not started its first state yet.
     pub fn new(low: Low, options: StateRunOptions) -> Self {
         Self {
+            declared_count: low.states.len(),
+            time_before: Duration::ZERO,
             low,
             options,
             step: 0,
@@ -189,6 +199,7 @@ impl Run {
     ///
     /// `now` is the current time since any fixed point. It is used only to time the states.
     pub fn next(&mut self, now: Duration) -> Option<Call> {
+        let now = self.time_before + now;
         loop {
             if self.detached_count > 0 && self.started.is_none() && !self.select_ready_step() {
                 return None;

@@ -52,6 +52,7 @@ impl Run {
             reactions: self.reactions_to(step.state).copied().collect(),
         };
         let mut run = Self::new(low, self.options);
+        run.time_before = self.time_before;
         run.outcomes = std::mem::take(&mut self.outcomes);
         run.dry_run_results = self.dry_run_results.clone();
         for (_, dependency) in &step.dependencies {

@@ -9,6 +9,7 @@ use super::lock::RunLock;
 use super::parallel::{POLL_INTERVAL, ParallelStates};
 use super::partial;
 use super::plan::Observer;
+use super::reboot;
 use super::validate::arguments_for;
 use jiff::Zoned;
 use saltern_modules::validate::parse_umask;
@@ -56,6 +57,7 @@ impl Engine {
 
         let mut run = Run::new(low, StateRunOptions { test, failhard, mock });
         self.load_owed_reactions(&mut run, test);
+        let started_at = self.restore_saved_run(&mut run, observer).unwrap_or(started_at);
         let mut last_progress = String::new();
         let mut saved = 0;
         let mut cleared = 0;
@@ -122,6 +124,12 @@ impl Engine {
                 }
             }
 
+            // A run cannot be saved for a reboot while parallel states are running.
+            if !parallel.is_empty() && reboot::is_reboot(&call) {
+                drop(self.host.sleep(POLL_INTERVAL));
+                continue;
+            }
+
             // Do not aggregate package installations with `failhard` or while a saved plan is
             // enforced, because later states may never run.
             if !test && !mock && !failhard && !has_global_conditions && !observer.is_guarded() {
@@ -137,10 +145,22 @@ impl Engine {
                 report.warnings.extend(warning);
             }
 
+            // If the host does reboot, another process continues the run from here.
+            if let Some(failure) = self.reboot_if_requested(&run, observer, &started_at) {
+                outcome = Outcome::State(StateResult::failure(failure.to_string()));
+            }
+
+            let is_cut_off = self.is_cut_off(&outcome);
             run.handle(outcome);
+            if is_cut_off {
+                break;
+            }
         }
 
         drop(parallel);
+        if let Some(reason) = self.reason_to_end() {
+            run.abandon(clock.monotonic().saturating_sub(started), &reason);
+        }
 
         // Build Salt's return, with one entry per state.
         let mut entries: Vec<&FinishedState> = run.finished().iter().collect();
@@ -336,6 +356,8 @@ impl Engine {
             changed.as_deref().unwrap_or_default(),
             &required,
         ));
+
+        arguments.extend(self.reboot_argument(&state));
 
         self.run_context.begin_state(&state);
         self.host.set_login(runas, umask);

@@ -3,6 +3,7 @@
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
+use super::reboot::PendingReboot;
 use super::test_mode::reject_ambiguous_test;
 use saltern_modules::validate::parse_umask;
 use saltern_modules::{
@@ -167,7 +168,19 @@ impl Engine {
     /// Runs the function `state.<verb>`, and returns the errors that keep its run from starting as
     /// its value.
     pub(super) fn run_states(&self, verb: &str, args: &Args) -> FunctionResult {
-        self.run_state_function(verb, args).or_else(|error| match error {
+        let result = match self.pending_reboot() {
+            Some(pending) => self.continue_run(verb, args, &pending),
+            None => self.run_state_function(verb, args),
+        };
+
+        // Rendering fails in some obscure way if the time limit stops one of its commands.
+        let result = result.map_err(|error| match self.reason_to_end() {
+            Some(reason) => refuse(format!("No further state was run, because {reason}")),
+            None => error,
+        });
+        self.clear_time_limit();
+
+        result.or_else(|error| match error {
             StateRunError::Messages(messages, retcode) => {
                 Ok(FunctionOutput { value: messages.into(), retcode })
             }
@@ -280,6 +293,8 @@ impl Engine {
             None
         };
 
+        self.start_time_limit(args)?;
+
         // Load the pillar, which may put the minion into blackout or test mode.
         let pillar_error = |failure: FunctionError| {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
@@ -329,20 +344,43 @@ impl Engine {
             "show_states" => Ok(distinct(low.states().map(|state| &state.sls)).into()),
             _ => {
                 self.validate(&low)?;
+                self.prepare_reboots(&low, args, lock.is_some())?;
                 if !self.run_context.is_mocked.get() {
                     self.prefetch(&low, &renderer)?;
                 }
 
                 let is_terse = self.is_terse(verb, args, &renderer)?;
                 let mut returned = self.run_as(verb, args, low, lock.as_ref()).map_err(refuse)?;
-                if is_terse && let Some(states) = returned.value.as_object_mut() {
-                    states.retain(|_, state| {
-                        state["result"] != true || state["changes"] != json!({})
-                    });
+                if is_terse {
+                    remove_unchanged_states(&mut returned.value);
                 }
                 Ok(returned)
             }
         }
+    }
+
+    /// Continues the call of `state.<verb>` that requested the reboot `pending`.
+    fn continue_run(
+        &self,
+        verb: &str,
+        args: &Args,
+        pending: &PendingReboot,
+    ) -> Result<FunctionOutput, StateRunError> {
+        let queue = true;
+        let lock = RunLock::acquire(&self.data_dir, &self.host, verb, queue).map_err(refuse)?;
+        let low = self.load_saved_run(pending).map_err(refuse)?;
+
+        // Validation also hands the states that are not built in to stock Salt.
+        if self.run_context.settings.salt.bridge {
+            self.validate(&low)?;
+        }
+
+        let is_terse = self.is_terse(verb, args, &self.renderer().map_err(refuse)?)?;
+        let mut returned = self.finish_saved_run(args, low, &lock);
+        if is_terse {
+            remove_unchanged_states(&mut returned.value);
+        }
+        Ok(returned)
     }
 
     /// Builds the high data for `state.<verb>`. `single`, `high` and `template*` take it from
@@ -492,6 +530,13 @@ impl Engine {
             ..SlsSelection::default()
         };
         Ok(args.texts("mods")?.join(",").split(',').map(selection).collect())
+    }
+}
+
+/// Removes the states that succeeded without changes from `results`, the return of a run.
+fn remove_unchanged_states(results: &mut Value) {
+    if let Some(states) = results.as_object_mut() {
+        states.retain(|_, state| state["result"] != true || state["changes"] != json!({}));
     }
 }
 

@@ -2,8 +2,10 @@
 //! directory. The file's first line describes the run and its progress.
 //!
 //! The kernel releases the lock when its process exits, so a killed run never blocks a later one.
+//! A run that reboots the host keeps its turn through a [`PendingReboot`] instead.
 //! The progress line is only informational, and a failure to write it does not stop the run.
 
+use super::reboot::PendingReboot;
 use saltern_modules::dir::{self, RUN_LOCK_FILE};
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
@@ -63,16 +65,20 @@ impl RunLock {
 
         // A waiting job holds its position in the queue with a ticket file, and tries the lock only
         // when it is first. If the ticket cannot be written, the job continues without one.
+        // A run that continues after its reboot goes first.
+        let is_continued = |jid| PendingReboot::load(data_dir, jid).is_some();
         let ticket = match host.context.job {
-            Some(jid) if queue => Ticket::create(data_dir, jid).ok(),
+            Some(jid) if queue && !is_continued(jid) => Ticket::create(data_dir, jid).ok(),
             Some(_) | None => None,
         };
         let job = host.context.job.map(|jid| format!(" with jid {jid}")).unwrap_or_default();
         let mut reported = String::new();
         while !ticket.as_ref().is_none_or(Ticket::is_first)
+            || PendingReboot::obstacle(data_dir, &host.context).is_some()
             || !is_granted(file.try_lock()).map_err(lock_error)?
         {
-            match Self::holder(data_dir).map_err(lock_error)? {
+            let holder = Self::holder(data_dir).map_err(lock_error)?;
+            match holder.or_else(|| PendingReboot::obstacle(data_dir, &host.context)) {
                 Some(holder) if !queue => {
                     return Err(FunctionError::Failed(format!(
                         "{holder}; pass queue=True to wait for it"

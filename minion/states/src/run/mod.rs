@@ -13,6 +13,7 @@
 //!
 //! A killed run is not resumed. The next run starts from the beginning, and finds that the
 //! completed states need no change. It also performs the reactions that the killed run still owed.
+//! Only a run that reboots the host itself continues afterwards (see `reboot`).
 
 mod aggregate;
 mod apply;
@@ -34,6 +35,7 @@ mod pillar;
 mod plan;
 mod prefetch;
 mod push;
+mod reboot;
 mod requests;
 mod required_files;
 mod roots;
@@ -41,6 +43,7 @@ mod shadow;
 mod stale;
 mod test_mode;
 pub mod testing;
+mod time_limit;
 mod validate;
 
 pub use assess::assess;
@@ -48,6 +51,7 @@ pub use controls::{blackout_refusal, current_controls};
 pub use engine::{Engine, RunLocation};
 pub use lock::progress;
 pub use partial::with_partial_results;
+pub use reboot::PendingReboot;
 pub use validate::arguments_for;
 
 use crate::policy;
@@ -81,7 +85,10 @@ pub async fn run(
     if refusal.is_none() {
         refusal = command_globs::refusal(&context, &settings, &location, &call).await;
     }
-    if let Some(reason) = refusal {
+
+    // A run that continues after its reboot was admitted when it began.
+    let has_begun = || context.job.and_then(|jid| PendingReboot::load(&location.data_dir, jid));
+    if let Some(reason) = refusal.filter(|_| has_begun().is_none()) {
         let duration_ms = 0;
         return modules::outcome(&call.function, Err(FunctionError::Failed(reason)), duration_ms);
     }

@@ -126,7 +126,7 @@ impl RunContext {
 }
 
 /// Fetches the encoded pillar from a master, starting again if it changes during the transfer.
-fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Vec<u8>, String> {
+pub(super) fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Vec<u8>, String> {
     for _ in 0..TRANSFER_ATTEMPTS_MAX {
         if let Some(bytes) = download_parts(masters, request)? {
             return Ok(bytes);

@@ -64,6 +64,8 @@ pub struct StateSelection {
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
+    limit: TimeLimitOption,
+    #[command(flatten)]
     waiting: WaitOptions,
     #[command(flatten)]
     target: TargetOptions,
@@ -90,6 +92,8 @@ pub struct ApplyArguments {
     #[arg(long, requires = "batch")]
     failhard: bool,
     #[command(flatten)]
+    limit: TimeLimitOption,
+    #[command(flatten)]
     waiting: WaitOptions,
     #[command(flatten)]
     target: TargetOptions,
@@ -107,6 +111,21 @@ struct WaitOptions {
         value_parser = clap::value_parser!(u64).range(1..=TIMEOUT_SECONDS_MAX)
     )]
     timeout: u64,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+struct TimeLimitOption {
+    /// Cut off a minion's run after this long, for example 90s or 30m [default: the minion's
+    /// state_time_limit_seconds]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    time_limit: Option<Duration>,
+}
+
+impl TimeLimitOption {
+    /// Returns the argument that passes the limit to a state function, if the flag was given.
+    fn argument(self) -> Option<String> {
+        self.time_limit.map(|limit| format!("time_limit={}", limit.as_secs_f64()))
+    }
 }
 
 /// Runs `plan`, `apply`, `drift` or `deploy`: submits the job, waits for it and prints its changes.
@@ -155,6 +174,7 @@ impl StateSelection {
         if !names.is_empty() {
             arguments.push(names.join(","));
         }
+        arguments.extend(self.limit.argument());
         Ok(job_request(self.target.target(self.expression.clone())?, function, arguments))
     }
 }
@@ -173,7 +193,7 @@ impl ApplyArguments {
             ..job_request(
                 self.target.target(self.expression.clone())?,
                 APPLY_PLAN,
-                vec![self.plan.to_string()],
+                [self.plan.to_string()].into_iter().chain(self.limit.argument()).collect(),
             )
         })
     }

@@ -54,7 +54,12 @@ pub struct MinionPresence {
     pub congestion_refusal: Option<String>,
     /// The job that is running states on the minion, with a description of its progress.
     pub progress: Option<(saltern_wire::JobId, String)>,
+    /// The reboot that the minion announced last, even if it has disconnected since.
+    pub reboot: Option<AnnouncedReboot>,
 }
+
+/// The job for which a host reboots, and the time in milliseconds that it may take to come back.
+type AnnouncedReboot = (saltern_wire::JobId, u64);
 
 /// The share of the cluster's masters whose lists of connected minions are up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,8 +177,8 @@ pub struct PresenceTable {
     /// The sessions of the minions that are attached to this master.
     sessions: BTreeMap<MinionId, AttachedMinion>,
     peers: BTreeMap<MasterId, Peer>,
-    /// The last master and the departure time of each disconnected minion.
-    departures: BTreeMap<MinionId, (MasterId, LogicalTime)>,
+    /// The last master, the departure time and the announced reboot of each disconnected minion.
+    departures: BTreeMap<MinionId, (MasterId, LogicalTime, Option<AnnouncedReboot>)>,
     /// The rate and burst at which this master can accept more minions.
     attach_capacity: AttachCapacity,
     /// The reason why this master's kernel rejects the configured `tcp_congestion`, if it does.
@@ -258,12 +263,12 @@ impl PresenceTable {
     /// resulting change in the cluster's presence.
     pub fn detach(&mut self, minion: &MinionId, at: LogicalTime) -> PresenceChange {
         let mut change = PresenceChange::default();
-        if self.sessions.remove(minion).is_some() {
+        if let Some(session) = self.sessions.remove(minion) {
             self.mark_changed(minion);
             for peer in self.peers.values_mut() {
                 peer.outgoing.detached.insert(minion.clone(), at);
             }
-            self.record_departure(Some(self.own), self.own, minion, at, &mut change);
+            self.record_departure(Some(self.own), self.own, &session, at, &mut change);
         }
         change
     }
@@ -359,9 +364,9 @@ impl PresenceTable {
 
         for Departure { minion, at } in departures {
             let before = self.master_of(&minion);
-            if self.peers.get_mut(&from).is_some_and(|peer| peer.sessions.remove(&minion).is_some())
-            {
-                self.record_departure(before, from, &minion, at, &mut change);
+            let peer = self.peers.get_mut(&from);
+            if let Some(session) = peer.and_then(|peer| peer.sessions.remove(&minion)) {
+                self.record_departure(before, from, &session, at, &mut change);
             }
         }
 
@@ -455,10 +460,10 @@ impl PresenceTable {
 
         for (master, minion) in lost_sessions {
             let before = self.master_of(&minion);
-            if let Some(peer) = self.peers.get_mut(&master) {
-                peer.sessions.remove(&minion);
+            let peer = self.peers.get_mut(&master);
+            if let Some(session) = peer.and_then(|peer| peer.sessions.remove(&minion)) {
+                self.record_departure(before, master, &session, at, &mut change);
             }
-            self.record_departure(before, master, &minion, at, &mut change);
         }
 
         change
@@ -483,6 +488,7 @@ impl PresenceTable {
             fanout_error: session.agent.fanout_error.clone(),
             congestion_refusal: session.agent.congestion_refusal.clone(),
             progress: session.agent.progress.clone(),
+            reboot: session.agent.reboot,
         };
 
         // Prefer a session at this master to any session at a peer.
@@ -516,14 +522,15 @@ impl PresenceTable {
         let departure = self.departures.get(minion);
         MinionPresence {
             presence: if unknown { Presentness::Unknown } else { Presentness::Disconnected },
-            master: departure.map(|(master, _)| *master),
-            since: departure.map(|(_, departed_at)| *departed_at),
+            master: departure.map(|(master, _, _)| *master),
+            since: departure.map(|(_, departed_at, _)| *departed_at),
             version: None,
             round_trip_us: None,
             trouble: None,
             fanout_error: None,
             congestion_refusal: None,
             progress: None,
+            reboot: departure.and_then(|(_, _, reboot)| *reboot),
         }
     }
 
@@ -580,13 +587,14 @@ impl PresenceTable {
         &mut self,
         before: Option<MasterId>,
         master: MasterId,
-        minion: &MinionId,
+        session: &AttachedMinion,
         at: LogicalTime,
         change: &mut PresenceChange,
     ) {
+        let minion = &session.minion;
         let after = self.master_of(minion);
         if after.is_none() {
-            self.departures.insert(minion.clone(), (master, at));
+            self.departures.insert(minion.clone(), (master, at, session.agent.reboot));
         }
         change.note(minion.clone(), before, after);
     }

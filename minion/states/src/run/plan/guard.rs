@@ -9,6 +9,7 @@ use super::digest::Digest;
 use super::{Observer, REFUSED, StateObservation, would_change};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::StateResult;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -31,11 +32,11 @@ pub(super) struct PlanStateHash {
 }
 
 /// The decisions on which states may make changes while a plan is applied.
-#[derive(Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Guard {
     /// The verdict for each state, by tag. `Ok` holds the state's observations from the start of
     /// the run. `Err` holds the reason why the state must not change anything.
-    verdicts: BTreeMap<String, Result<StateObservation, &'static str>>,
+    verdicts: BTreeMap<String, Result<StateObservation, String>>,
     /// The names of the states (such as file paths) that this run has already applied.
     touched: BTreeSet<String>,
 }
@@ -82,7 +83,7 @@ impl Guard {
         Self {
             verdicts: dry_run
                 .iter()
-                .map(|checked| (checked.state.tag(), verdict(checked)))
+                .map(|checked| (checked.state.tag(), verdict(checked).map_err(String::from)))
                 .collect(),
             ..Self::default()
         }
@@ -107,7 +108,7 @@ impl Guard {
         let is_touched = self.touched.contains(&call.state.name);
         let reason = match self.verdicts.get(&call.state.tag()) {
             None => UNPLANNED_CHANGE,
-            Some(Err(reason)) => reason,
+            Some(Err(reason)) => reason.as_str(),
             Some(Ok(before)) if !before.inputs.is_compatible_with(&current.inputs) => {
                 INPUTS_CHANGED
             }

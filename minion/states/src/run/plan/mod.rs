@@ -36,6 +36,7 @@ use saltern_wire::plan::{
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -58,8 +59,15 @@ pub(super) struct Observer<'a> {
 /// The observations of an [`Observer`] that has finished, by state tag.
 pub(super) struct Observations(BTreeMap<String, StateObservation>);
 
+/// The data of an [`Observer`] that a run needs in order to continue after a reboot.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SavedObserver {
+    states: BTreeMap<String, StateObservation>,
+    guard: Option<Guard>,
+}
+
 /// The observations from the latest call of one state's function.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct StateObservation {
     inputs: Inputs,
     /// Whether the call was a reaction to `watch` or `listen`.
@@ -184,11 +192,29 @@ impl Engine {
             format!("{REFUSED}cannot record the plan in the minion's data directory: {error}")
         })?;
         let returned = self.apply_and_record(low, lock, Some(guard));
-        if returned.retcode == 0 && !self.host.is_stopped() {
+        self.record_plan_if_done(id, &returned);
+        Ok(returned)
+    }
+
+    /// Runs the rest of a run that was saved for a reboot. `low` holds all of the run's states.
+    pub(super) fn finish_saved_run(&self, args: &Args, low: Low, lock: &RunLock) -> FunctionOutput {
+        // The saved run brings its own guard.
+        let returned = self.apply_and_record(low, Some(lock), None);
+        if let Some(id) = args.get("plan").and_then(|id| id.as_str()?.parse().ok()) {
+            self.record_plan_if_done(id, &returned);
+        }
+        returned
+    }
+
+    /// Records that this job has applied all of the plan `id`, unless `returned` is a failure.
+    fn record_plan_if_done(&self, id: PlanId, returned: &FunctionOutput) {
+        if let Some(jid) = self.host.context.job
+            && returned.retcode == 0
+            && !self.host.is_stopped()
+        {
+            let done_key = self.digest_key().digest_bytes(format!("done {}", id.jid));
             AppliedRecord::update(&self.data_dir, |applied| applied.record_job(done_key, jid));
         }
-
-        Ok(returned)
     }
 
     /// Implements `state.deploy`: applies the states, unless a newer deployment with the same scope
@@ -277,6 +303,17 @@ impl<'a> Observer<'a> {
 
     pub(super) fn into_observations(self) -> Observations {
         Observations(self.states)
+    }
+
+    /// Returns a copy of the observations and the guard, to be saved across a reboot.
+    pub(super) fn save(&self) -> SavedObserver {
+        SavedObserver { states: self.states.clone(), guard: self.guard.clone() }
+    }
+
+    /// Continues with the observations and the guard from before a reboot.
+    pub(super) fn restore(&mut self, saved: SavedObserver) {
+        self.states = saved.states;
+        self.guard = saved.guard;
     }
 
     /// Adds the observations of states that ran on another thread.

@@ -159,7 +159,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None"
+             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None, \
+             time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -179,8 +180,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.apply_plan",
         parameters: parameters!(
-            "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: \
-             any=None, failhard: any=None"
+            "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, \
+             pillar: any=None, failhard: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -206,7 +207,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.deploy",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None"
+             failhard: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -237,8 +238,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.high",
         parameters: parameters!(
-            "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: \
-             any=None"
+            "data: any, test: any=None, queue=False, saltenv=None, pillarenv=None, \
+             pillar: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -253,8 +254,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.highstate",
         parameters: parameters!(
             "test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, whitelist: any=None, timeout: any=None"
+             pillar: any=None, failhard: any=None, concurrent=False, mock=False, terse=False, \
+             whitelist: any=None, timeout: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -281,7 +282,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.plan",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None"
+             failhard: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -418,7 +419,7 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, sync_mods: any=None, timeout: any=None"
+             terse=False, sync_mods: any=None, timeout: any=None, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -433,7 +434,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.sls_id",
         parameters: parameters!(
             "id_, mods: any, test: any=None, exclude: any=None, queue=False, saltenv=None, \
-             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False"
+             pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, \
+             time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -447,7 +449,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.template",
         parameters: parameters!(
-            "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None"
+            "tem, queue=False, test: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
+             time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -461,7 +464,8 @@ pub(super) const ROWS: &[Entry] = &[
     Entry {
         name: "state.template_str",
         parameters: parameters!(
-            "tem, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: any=None"
+            "tem, test: any=None, queue=False, saltenv=None, pillarenv=None, pillar: any=None, \
+             time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -477,7 +481,8 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!(
             "mods: any=None, test: any=None, exclude: any=None, queue=False, saltenv=None, \
              pillarenv=None, pillar: any=None, failhard: any=None, concurrent=False, mock=False, \
-             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None"
+             terse=False, whitelist: any=None, sync_mods: any=None, timeout: any=None, \
+             time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -492,7 +497,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.top",
         parameters: parameters!(
             "topfn, test: any=None, exclude: any=None, queue=False, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, concurrent=False"
+             pillar: any=None, failhard: any=None, concurrent=False, time_limit: any=None"
         ),
         runner: Runner::Engine,
         flags: &[

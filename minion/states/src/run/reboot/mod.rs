@@ -1,0 +1,391 @@
+//! Reboots the host for the state `system.reboot`, and continues the run afterwards (ADR 69).
+//!
+//! ```text
+//!   state ─▶ fetch key ─▶ seal the run ─▶ write record ─▶ shutdown -r ─▶ wait until killed
+//!                                                                             │ boot
+//!   next state ◀─ delete both files ◀─ open the run ◀─ fetch key ◀─ agent finds the record
+//! ```
+//!
+//! **Invariants.** A run continues only if its record exists, the boot id has changed, the timeout
+//! has not passed and nobody has killed the job. The record is deleted before the next state runs.
+//! A run therefore continues at most once for each request, and any other reboot interrupts it.
+//!
+//! The key of the seal comes from the masters and is never stored on the host.
+
+mod pending;
+mod saved;
+
+pub use pending::PendingReboot;
+
+use super::engine::{Engine, failed};
+use super::pillar;
+use super::plan::{Observer, SavedObserver};
+use jiff::Zoned;
+use saltern_modules::{Args, FunctionError, REACTS_ONLY_ARGUMENT, REBOOT_STATE, RebootRequest};
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_sls::Error;
+use saltern_sls::Host as _;
+use saltern_sls::compile::{Low, State};
+use saltern_sls::data::python_str;
+use saltern_sls::run::{Call, Outcome, Run};
+use saltern_wire::crypto::seal::Sealer;
+use saltern_wire::io::draw;
+use saltern_wire::pillar::{PillarRequest, RebootKey};
+use saltern_wire::plan::STARTUP_KEYWORD;
+use saltern_wire::time::human;
+use saltern_wire::{JobId, StateResult, Value, cast};
+use saved::SavedEngine;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The label that is authenticated together with a sealed run.
+const SEAL_CONTEXT: &str = "state run";
+
+/// The file in which Linux gives a random id that changes with every boot, relative to the root.
+const BOOT_ID_FILE: &str = "proc/sys/kernel/random/boot_id";
+
+/// The maximum number of reboots in one run. It stops a `retry` that never succeeds.
+const REBOOTS_MAX: u32 = 10;
+
+/// The file in the data directory that holds the time at which `startup_states` last rebooted the
+/// host, in Unix microseconds.
+const STARTUP_REBOOT_FILE: &str = "startup_reboot";
+
+/// The shortest time between two runs of `startup_states` that reboot the host. Every boot starts
+/// such a run, so an unconditional reboot in it would otherwise never end.
+const STARTUP_REBOOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// The time between saving a run and shutting down. The agent reports the reboot to the masters
+/// meanwhile, which it checks for every second.
+const ANNOUNCEMENT_PAUSE: Duration = Duration::from_secs(2);
+
+/// The pause before a key that the masters could not send is requested again.
+const KEY_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The content of a sealed run. `R` is the run, or a reference to it.
+#[derive(Serialize, Deserialize)]
+struct SavedRun<R> {
+    run: R,
+    observer: SavedObserver,
+    engine: SavedEngine,
+    /// The time on the wall clock at which the run began, in Unix microseconds.
+    started_micros: i64,
+    reboot_count: u32,
+}
+
+/// A run that has been loaded after a reboot, and that the main loop has not taken over yet.
+struct LoadedRun {
+    run: Run,
+    observer: SavedObserver,
+    started_micros: i64,
+}
+
+/// The data that the current run keeps about its reboots.
+#[derive(Default)]
+struct Reboots {
+    count: Cell<u32>,
+    /// Whether the run belongs to `startup_states` and has not rebooted the host yet.
+    is_startup: Cell<bool>,
+    /// The tags of the states that listen to others.
+    listeners: RefCell<BTreeSet<String>>,
+    loaded: RefCell<Option<LoadedRun>>,
+}
+
+/// Returns whether `call` may request a reboot.
+pub(super) fn is_reboot(call: &Call) -> bool {
+    matches!(call, Call::State(call) if !call.test && is_reboot_state(&call.state))
+}
+
+/// Returns whether `state` is a reboot, or its reaction to `listen`.
+fn is_reboot_state(state: &State) -> bool {
+    state.module == "system"
+        && state.chunk.get("fun").is_some_and(|fun| python_str(fun) == "reboot")
+}
+
+impl Engine {
+    /// Checks before the first state that the run could continue after each reboot in `low`.
+    ///
+    /// Fails with an error for each reboot state for which it could not.
+    pub(super) fn prepare_reboots(
+        &self,
+        low: &Low,
+        args: &Args,
+        has_lock: bool,
+    ) -> Result<(), Vec<Error>> {
+        let is_startup = args.internal(STARTUP_KEYWORD).is_some();
+        self.host.run_data::<Reboots>().is_startup.set(is_startup);
+        self.note_listeners(low);
+
+        let run_context = &self.run_context;
+        let is_real = run_context.option("test") != true && !run_context.is_mocked.get();
+        let has_masters = self.host.context.job.is_some() && run_context.remote.is_some();
+
+        let mut errors = Vec::new();
+        for state in low.states().filter(|state| is_reboot_state(state)) {
+            let problem = if state.flag("parallel") == Some(true)
+                || state.flag("runas") == Some(true)
+            {
+                "does not support parallel or runas; remove that argument"
+            } else if is_real && !has_masters {
+                "can continue a run only in a job with files from the masters; use `saltern run`, \
+                 or leave the state out with exclude"
+            } else if is_real && !has_lock {
+                "cannot keep other runs out of a concurrent run; remove concurrent=True"
+            } else {
+                continue;
+            };
+            let id = &state.id;
+            errors.push(state.location.error(format!("state '{id}': {REBOOT_STATE} {problem}")));
+        }
+
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    }
+
+    /// Returns the argument that tells a reboot state whether it only reacts to other states, or
+    /// `None` for any other state.
+    pub(super) fn reboot_argument(&self, state: &State) -> Option<(String, Value)> {
+        is_reboot_state(state).then(|| {
+            let watches = ["watch", "watch_any"].iter().any(|key| !state.list(key).is_empty());
+            let listens = !state.list("listen").is_empty()
+                || self.host.run_data::<Reboots>().listeners.borrow().contains(&state.tag());
+            (REACTS_ONLY_ARGUMENT.into(), (watches || listens).into())
+        })
+    }
+
+    /// Remembers which states of `low` listen to others. A state's own arguments do not show
+    /// whether another one names it in `listen_in`.
+    fn note_listeners(&self, low: &Low) {
+        let tags = low.listening_states().map(State::tag).collect();
+        self.host.run_data::<Reboots>().listeners.replace(tags);
+    }
+
+    /// Saves `run` and reboots the host, if the state that was just called has requested that.
+    /// Returns `None` if it has not.
+    ///
+    /// A successful reboot ends this process. Otherwise returns the reason why the state fails.
+    pub(super) fn reboot_if_requested(
+        &self,
+        run: &Run,
+        observer: &Observer<'_>,
+        started_at: &Zoned,
+    ) -> Option<FunctionError> {
+        let timeout = self.host.run_data::<RebootRequest>().0.take()?;
+        let jid = self.host.context.job?;
+        let attempt =
+            self.save_run(jid, timeout, run, observer, started_at).and_then(|()| self.shut_down());
+        let failure = match attempt.and_then(|()| self.host.sleep(timeout)) {
+            Ok(()) => failed(no_reboot_comment(timeout)),
+            Err(cause) => failed(format!("Cannot reboot the host: {cause}")),
+        };
+
+        // A signal has stopped the run if the host is going down. The supervisor then decides
+        // whether the record stays.
+        let is_signalled = self.host.is_stopped() && self.reason_to_end().is_none();
+        if !is_signalled && let Err(error) = PendingReboot::discard(&self.data_dir, jid) {
+            // Later states must not run while the saved run could still repeat them.
+            self.end_run(format!("the saved run cannot be deleted: {error}"));
+        }
+        Some(failure)
+    }
+
+    /// Returns the reboot after which this call has to continue, or `None` for a new call.
+    pub(super) fn pending_reboot(&self) -> Option<PendingReboot> {
+        PendingReboot::load(&self.data_dir, self.host.context.job?)
+    }
+
+    /// Loads the run that was saved for the reboot `pending`, gives the reboot state its result,
+    /// and deletes the saved run. Returns the run's states. The next [`Engine::apply`] continues
+    /// the run.
+    ///
+    /// Fails if the run cannot be read, decrypted or deleted.
+    pub(super) fn load_saved_run(&self, pending: &PendingReboot) -> Result<Low, FunctionError> {
+        let (saved, is_killed) = self.open_saved_run(pending).map_err(|cause| {
+            failed(format!(
+                "The run cannot continue after the reboot: {cause}. Apply the states again"
+            ))
+        })?;
+        let SavedRun { mut run, observer, engine, started_micros, reboot_count } = saved;
+        engine.restore(self);
+
+        let low = run.declared_states();
+        self.note_listeners(&low);
+        let environments = low.states().filter_map(|state| state.chunk.get("__env__"));
+        for environment in BTreeSet::from_iter(environments.map(python_str)) {
+            self.run_context.load_python(&environment)?;
+        }
+
+        let report = self.result_of_reboot(pending, is_killed);
+        if let Some(state) = run.current().filter(|_| !report.is_failure()) {
+            if state.flag("reload_grains") == Some(true) {
+                self.run_context.reload_grains()?;
+            }
+            if state.flag("reload_pillar") == Some(true) {
+                self.run_context.forget_pillar();
+            }
+        }
+        run.handle(Outcome::State(report));
+
+        let reboots = self.host.run_data::<Reboots>();
+        reboots.count.set(reboot_count);
+        reboots.loaded.replace(Some(LoadedRun { run, observer, started_micros }));
+        Ok(low)
+    }
+
+    /// Replaces the new `run` and the data of its `observer` with those from before a reboot, and
+    /// returns the time at which that run began. Returns `None` if no run has been loaded.
+    pub(super) fn restore_saved_run(
+        &self,
+        run: &mut Run,
+        observer: &mut Observer<'_>,
+    ) -> Option<Zoned> {
+        let loaded = self.host.run_data::<Reboots>().loaded.take()?;
+        *run = loaded.run;
+        observer.restore(loaded.observer);
+
+        let now = self.run_context.templates.now();
+        let micros = now.timestamp().as_microsecond().saturating_sub(loaded.started_micros);
+        let elapsed = Duration::from_micros(u64::try_from(micros).unwrap_or_default());
+        run.restart_clock(elapsed);
+        Some(now.saturating_sub(elapsed))
+    }
+
+    /// Seals the run of the job `jid`, and writes it to disk with the record of its reboot.
+    fn save_run(
+        &self,
+        jid: JobId,
+        timeout: Duration,
+        run: &Run,
+        observer: &Observer<'_>,
+        started_at: &Zoned,
+    ) -> Result<(), FunctionError> {
+        let boot_id_file = self.host.root().join(BOOT_ID_FILE);
+        let boot_id = std::fs::read_to_string(&boot_id_file)
+            .map_err(|error| failed(format!("cannot read {}: {error}", boot_id_file.display())))?;
+        let key = self.fetch_key(jid)?.filter(|key| !key.is_killed);
+        let key = key.ok_or_else(|| failed("the job has ended"))?;
+
+        let saved = SavedRun {
+            run,
+            observer: observer.save(),
+            engine: SavedEngine::of(self)?,
+            started_micros: started_at.timestamp().as_microsecond(),
+            reboot_count: self.count_reboot()?,
+        };
+        let plain = rmp_serde::to_vec_named(&saved).map_err(failed)?;
+        let sealed = Sealer::new(key.key).seal(SEAL_CONTEXT, &plain, draw(&SystemEntropy));
+
+        let now = self.host.context.clock.wall_unix_micros();
+        let deadline_micros = now.saturating_add(cast::micros(ANNOUNCEMENT_PAUSE + timeout));
+        let pending = PendingReboot { jid, boot_id_file, boot_id, timeout, deadline_micros };
+        pending.store(&self.data_dir, &sealed).map_err(failed)
+    }
+
+    /// Counts another reboot of this run, and returns how many that makes.
+    ///
+    /// Fails if the reboot could be part of a loop.
+    fn count_reboot(&self) -> Result<u32, FunctionError> {
+        let reboots = self.host.run_data::<Reboots>();
+        let count = reboots.count.get() + 1;
+        if count > REBOOTS_MAX {
+            return Err(failed(format!(
+                "this run has already requested {REBOOTS_MAX} reboots; split it into several runs"
+            )));
+        }
+
+        if reboots.is_startup.get() {
+            let path = self.data_dir.join(STARTUP_REBOOT_FILE);
+            let now = self.host.context.clock.wall_unix_micros();
+            let last = std::fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
+            let interval = cast::micros(STARTUP_REBOOT_INTERVAL);
+            if last.is_some_and(|last: u64| now.saturating_sub(last) < interval) {
+                return Err(failed(
+                    "startup_states has already rebooted it within the last day; give the state a \
+                     condition, such as onlyif or onchanges",
+                ));
+            }
+
+            let dir = pending::open(&self.data_dir);
+            dir.disk().replace(&path, now.to_string().as_bytes()).map_err(failed)?;
+            reboots.is_startup.set(false);
+        }
+
+        reboots.count.set(count);
+        Ok(count)
+    }
+
+    /// Tells the system to reboot.
+    fn shut_down(&self) -> Result<(), FunctionError> {
+        self.host.sleep(ANNOUNCEMENT_PAUSE)?;
+        let output = self.host.run(&self.host.tool("shutdown -r now"))?;
+
+        // The shutdown that the program has started may kill it with a signal.
+        if output.retcode < 0 { Ok(()) } else { output.checked().map(drop) }
+    }
+
+    /// Decrypts and deletes the run that was saved for `pending`. Also returns whether its job has
+    /// been killed.
+    fn open_saved_run(
+        &self,
+        pending: &PendingReboot,
+    ) -> Result<(SavedRun<Run>, bool), FunctionError> {
+        // The masters may be unavailable for as long as the reboot itself may take.
+        let key = loop {
+            match self.fetch_key(pending.jid) {
+                Ok(key) => break key.ok_or_else(|| failed("the job has ended"))?,
+                Err(error) if pending.is_overdue(self.host.context.clock.wall_unix_micros()) => {
+                    return Err(error);
+                }
+                Err(_) => self.host.sleep(KEY_RETRY_PAUSE)?,
+            }
+        };
+
+        let sealed = pending.read_sealed_run(&self.data_dir).map_err(failed)?;
+        let plain = Sealer::new(key.key).open(SEAL_CONTEXT, &sealed).map_err(failed)?;
+        let saved = rmp_serde::from_slice(&plain).map_err(failed)?;
+        self.host.change(|| PendingReboot::discard(&self.data_dir, pending.jid).map_err(failed))?;
+        Ok((saved, key.is_killed))
+    }
+
+    /// Returns the result of the state that requested the reboot `pending`. Ends the run if it must
+    /// not continue.
+    fn result_of_reboot(&self, pending: &PendingReboot, is_killed: bool) -> StateResult {
+        let timeout = human(pending.timeout);
+        if !pending.has_happened() {
+            // Other runs may have started since the timeout ended.
+            self.end_run(format!("the host did not reboot within {timeout}"));
+            return StateResult::failure(no_reboot_comment(pending.timeout));
+        }
+
+        let reason = if is_killed {
+            "the job was killed during the reboot".to_owned()
+        } else if pending.is_overdue(self.host.context.clock.wall_unix_micros()) {
+            format!("the host took more than {timeout} to reboot and reach a master")
+        } else {
+            return StateResult::new("The host has been rebooted", json!({"reboot": true}));
+        };
+
+        let comment = format!("The host has been rebooted, but {reason}");
+        self.end_run(reason);
+        StateResult::new(comment, json!({"reboot": true})).failed()
+    }
+
+    /// Requests the key of the job `jid` from a master. Returns `None` if the job has ended.
+    fn fetch_key(&self, jid: JobId) -> Result<Option<RebootKey>, FunctionError> {
+        let Some(masters) = &self.run_context.templates.masters else { return Ok(None) };
+        let request =
+            PillarRequest { job: Some(jid), reboot_key_only: true, ..PillarRequest::default() };
+        let bytes = pillar::fetch(&**masters, &request).map_err(failed)?;
+        serde_json::from_slice(&bytes).map_err(failed)
+    }
+}
+
+/// Returns the comment of a state whose reboot did not happen within `timeout`.
+fn no_reboot_comment(timeout: Duration) -> String {
+    format!(
+        "The host did not reboot within {}; check its system log for what blocks the shutdown",
+        human(timeout)
+    )
+}
