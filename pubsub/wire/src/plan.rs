@@ -37,6 +37,10 @@ pub const HASH_KEY: &str = "__hash__";
 /// The key that holds a state's [`ChangeCause`] in the return of `state.plan`.
 pub const CAUSE_KEY: &str = "__cause__";
 
+/// The key under which one result of `state.plan` lists the minion's leftovers, if the call asks for
+/// them and there are any.
+pub const LEFTOVERS_KEY: &str = "__leftovers__";
+
 /// The key that marks a state in the return of `state.apply_plan` that was not applied because the
 /// plan does not allow its change. Its value is `true`. Other states do not have the key.
 pub const REFUSED_KEY: &str = "__refused__";

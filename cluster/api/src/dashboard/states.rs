@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::response::Response;
 use maud::{Markup, html};
 use saltern_delivery::watch::changes::parse_state_results;
-use saltern_wire::api::changes::{Drift, JobChanges, StateStatus, StateSummary};
+use saltern_wire::api::changes::{Drift, JobChanges, Leftover, StateStatus, StateSummary};
 use saltern_wire::catalog::{self, Flag};
 use saltern_wire::text::plural;
 use saltern_wire::{JobId, LogicalTime, MinionId, Value};
@@ -91,6 +91,12 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
             state_entry(&change.state, Some(minion_links(job.jid, &change.minions)))
         }))
 
+        @if !job.leftovers.is_empty() {
+            h2 { (plural(job.leftovers.len(), "leftover")) }
+            (render_first(ENTRIES_MAX, job.leftovers.iter(), |group| {
+                leftover_entry(&group.leftover, Some(minion_links(job.jid, &group.minions)))
+            }))
+        }
         @if !job.unchanged.is_empty() {
             h2 { "No changes needed" }
             (minion_links(job.jid, &job.unchanged))
@@ -126,22 +132,32 @@ pub(super) fn state_results(value: &Value) -> Option<Markup> {
 /// Renders a summary of the latest drift checks, and a section for each check that found drift.
 fn drift_body(checks: &[Drift], now: LogicalTime) -> Markup {
     let drifted: Vec<&Drift> = checks.iter().filter(|check| !check.states.is_empty()).collect();
+    let with_leftovers: Vec<&Drift> =
+        checks.iter().filter(|check| !check.leftovers.is_empty()).collect();
+    let with_findings: Vec<&Drift> = checks
+        .iter()
+        .filter(|check| !check.states.is_empty() || !check.leftovers.is_empty())
+        .collect();
     let oldest_check = checks.iter().map(|check| check.checked).min();
 
     html! {
         p {
             "Drift is a change made on a host after its states were applied. This page shows the \
              latest check of each minion. "
-            "To check again, run " code { "saltern drift '*'" } "."
+            "To check again, run " code { "saltern drift '*'" } ". "
+            "Add " code { "--leftovers" } " to find what the state tree no longer mentions."
         }
         dl class="facts" {
             (fact("Checked", count_minions(checks)))
             (fact("Drifted", count_minions(drifted.iter().copied())))
+            @if !with_leftovers.is_empty() {
+                (fact("With leftovers", count_minions(with_leftovers.iter().copied())))
+            }
             @if let Some(oldest_check) = oldest_check {
                 (fact("Oldest check", timestamp_with_age(oldest_check, now)))
             }
         }
-        (render_first(ENTRIES_MAX, drifted.iter(), |drift| drift_section(drift, now)))
+        (render_first(ENTRIES_MAX, with_findings.iter(), |drift| drift_section(drift, now)))
     }
 }
 
@@ -154,6 +170,9 @@ fn drift_section(drift: &Drift, now: LogicalTime) -> Markup {
                 " from " (timestamp_with_age(drift.checked, now))
             }
             (render_first(NESTED_ITEMS_MAX, drift.states.iter(), |state| state_entry(state, None)))
+            (render_first(NESTED_ITEMS_MAX, drift.leftovers.iter(), |leftover| {
+                leftover_entry(leftover, None)
+            }))
         }
     }
 }
@@ -185,6 +204,22 @@ fn state_entry(state: &StateSummary, minions: Option<Markup>) -> Markup {
             }
             @if let Some(minions) = minions { (minions) }
             (state_details(state))
+        }
+    }
+}
+
+/// Renders one leftover. `minions` is shown below its heading.
+fn leftover_entry(leftover: &Leftover, minions: Option<Markup>) -> Markup {
+    let heading = format!("{} {}", leftover.kind.as_str(), leftover.name);
+
+    html! {
+        article class="change" {
+            h3 {
+                (badge(Tone::Warn, "leftover"))
+                code { (truncate(&heading, LINE_CHARS_MAX)) }
+                span class="hint" { "was in " (truncate(&leftover.sls, LINE_CHARS_MAX)) }
+            }
+            @if let Some(minions) = minions { (minions) }
         }
     }
 }

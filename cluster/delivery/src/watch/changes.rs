@@ -12,12 +12,14 @@ use roaring::RoaringBitmap;
 use saltern_store::{StoreError, Tables};
 use saltern_wire::access::ReadScope;
 use saltern_wire::api::MissingMinion;
-use saltern_wire::api::changes::{Drift, GroupedChange, JobChanges, StateStatus, StateSummary};
+use saltern_wire::api::changes::{
+    Drift, GroupedChange, GroupedLeftover, JobChanges, Leftover, StateStatus, StateSummary,
+};
 use saltern_wire::catalog;
 use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::job::ReturnRecord;
-use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, PLAN, PlanId, REFUSED_KEY};
+use saltern_wire::plan::{APPLIED_BY_KEY, CAUSE_KEY, LEFTOVERS_KEY, PLAN, PlanId, REFUSED_KEY};
 use saltern_wire::stale::{STALE_KEY, Staleness};
 use saltern_wire::{JobId, MinionId, Ordinal, Value};
 use serde_json::json;
@@ -46,6 +48,8 @@ struct ChangesBuilder {
     distinct: BTreeMap<String, (usize, GroupedChange)>,
     /// The stale environments that the minions have reported as used.
     used_stale: BTreeSet<(TreeKind, Environment)>,
+    /// The minions that have each distinct leftover.
+    leftovers: BTreeMap<Leftover, Vec<MinionId>>,
     /// The approximate size of the summary so far.
     bytes: usize,
 }
@@ -94,6 +98,7 @@ pub fn changes(
         revisions: stored.job.revisions.unwrap_or_default(),
         stale: Default::default(),
         changes: Default::default(),
+        leftovers: Default::default(),
         unchanged: Default::default(),
         applied_before: Default::default(),
         errors: Default::default(),
@@ -105,6 +110,7 @@ pub fn changes(
     let mut grouping = ChangesBuilder {
         changes,
         distinct: BTreeMap::new(),
+        leftovers: BTreeMap::new(),
         used_stale: BTreeSet::new(),
         bytes: 0,
     };
@@ -212,7 +218,9 @@ pub fn drift(tables: &Tables, scope: &ReadScope) -> Result<Vec<Drift>, ViewError
 
     // Sort by minion, and drop empty entries except for each minion's newest.
     drifts.sort_by(|one, other| one.minion.cmp(&other.minion));
-    drifts.dedup_by(|older, newer| older.minion == newer.minion && older.states.is_empty());
+    drifts.dedup_by(|older, newer| {
+        older.minion == newer.minion && older.states.is_empty() && older.leftovers.is_empty()
+    });
     Ok(drifts)
 }
 
@@ -258,7 +266,15 @@ fn drift_of(
             .retain(|summary| !outdated.contains(&(&summary.id, &summary.function, &summary.name)));
     }
 
-    Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states }))
+    let leftovers = parse_leftovers(&record.outcome.value);
+    Ok(Some(Drift { minion: record.minion, jid, checked: record.recorded, states, leftovers }))
+}
+
+/// Parses the leftovers in the state results `value` of a plan. Malformed items are skipped.
+fn parse_leftovers(value: &Value) -> Vec<Leftover> {
+    let entries = value.as_object().into_iter().flat_map(|states| states.values());
+    let items = entries.filter_map(|entry| entry[LEFTOVERS_KEY].as_array()).flatten();
+    items.take(STATES_MAX).filter_map(|item| serde_json::from_value(item.clone()).ok()).collect()
 }
 
 fn check_size(jid: JobId, bytes: usize) -> Result<(), ViewError> {
@@ -299,6 +315,17 @@ impl ChangesBuilder {
             entries.flat_map(|entry| [&entry["__template_commands__"], &entry["__commands__"]]);
         for command in lists.filter_map(Value::as_array).flatten().take(STATES_MAX) {
             self.bytes += list_under(&mut self.changes.commands, value_to_text(command), minion);
+        }
+
+        for leftover in parse_leftovers(&outcome.value) {
+            let minions = self.leftovers.entry(leftover).or_insert_with_key(|leftover| {
+                self.bytes += json!(leftover).to_string().len();
+                Vec::new()
+            });
+            if minions.last() != Some(minion) {
+                self.bytes += minion.as_str().len();
+                minions.push(minion.clone());
+            }
         }
 
         if states.iter().all(|state| state.status == StateStatus::Unchanged) {
@@ -353,8 +380,12 @@ impl ChangesBuilder {
         let stale = Staleness::of_used(&self.changes.revisions.stale, |tree, name| {
             self.used_stale.contains(&(tree, name.clone()))
         });
+        let leftovers = self.leftovers.into_iter();
         JobChanges {
             stale,
+            leftovers: leftovers
+                .map(|(leftover, minions)| GroupedLeftover { leftover, minions })
+                .collect(),
             changes: distinct.into_iter().map(|(_, change)| change).collect(),
             ..self.changes
         }

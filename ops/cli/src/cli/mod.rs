@@ -20,6 +20,7 @@ pub(crate) mod batch;
 mod cluster;
 mod config;
 mod debug;
+mod dismiss;
 mod doctor;
 mod drill;
 mod duration;
@@ -182,6 +183,8 @@ enum ApiCommand {
     Run(run::RunArguments),
     #[command(flatten)]
     Plan(plan::PlanCommand),
+    /// Make minions forget an owed reaction or a leftover
+    Dismiss(dismiss::DismissArguments),
     /// Inspect, pause, resume and kill jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -415,6 +418,7 @@ impl ApiCommand {
             Self::Key(command) => key::run(command, session).await,
             Self::Run(arguments) => run::run(arguments, session).await,
             Self::Plan(command) => plan::run(command, session).await,
+            Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Files(command) => files::run(command, session).await,

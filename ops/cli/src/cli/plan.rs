@@ -31,7 +31,7 @@ pub enum PlanCommand {
     #[command(
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
     )]
-    Plan(StateSelection),
+    Plan(CheckArguments),
     /// Apply the changes in a plan from `saltern plan`
     ///
     /// A minion refuses to apply a state that has changed since the plan was made.
@@ -42,9 +42,10 @@ pub enum PlanCommand {
     Apply(ApplyArguments),
     /// Show what has changed on minions since states were last applied
     #[command(after_help = "Example:\n  saltern drift '*' -o table\n\n\
-                            Exits with 1 if a minion has drifted or a state failed, and with 3 if \
-                            a minion did not return.")]
-    Drift(StateSelection),
+                            Exits with 1 if a minion has drifted, owes a reaction or has \
+                            leftovers, or if a state failed. Exits with 3 if a minion did not \
+                            return.")]
+    Drift(CheckArguments),
     /// Apply the current revision of the states, including on minions that are offline
     ///
     /// An offline minion applies the newest revision when it reconnects.
@@ -69,6 +70,17 @@ pub struct StateSelection {
     waiting: WaitOptions,
     #[command(flatten)]
     target: TargetOptions,
+}
+
+/// The arguments of `saltern plan` and `saltern drift`.
+#[derive(Debug, clap::Args)]
+pub struct CheckArguments {
+    #[command(flatten)]
+    selection: StateSelection,
+    /// Also list the files, packages and services that an earlier run managed and that the
+    /// highstate no longer mentions. Nothing removes them
+    #[arg(long)]
+    leftovers: bool,
 }
 
 /// The arguments of `saltern apply`.
@@ -140,8 +152,8 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
             return show_changes(&command, apply.plan, session).await;
         }
         PlanCommand::Apply(apply) => (apply.to_request()?, apply.waiting),
-        PlanCommand::Plan(selection) | PlanCommand::Drift(selection) => {
-            (selection.to_request(PLAN)?, selection.waiting)
+        PlanCommand::Plan(check) | PlanCommand::Drift(check) => {
+            (check.to_request()?, check.selection.waiting)
         }
         PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
@@ -176,6 +188,15 @@ impl StateSelection {
         }
         arguments.extend(self.limit.argument());
         Ok(job_request(self.target.target(self.expression.clone())?, function, arguments))
+    }
+}
+
+impl CheckArguments {
+    /// Builds the request that makes the plan.
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
+        let mut request = self.selection.to_request(PLAN)?;
+        request.raw_arguments.extend(self.leftovers.then(|| "leftovers=True".to_owned()));
+        Ok(request)
     }
 }
 
@@ -257,6 +278,17 @@ async fn show_changes(
         session.screen.warn(&sanitize(&stale.to_string()))?;
     }
 
+    if report.changes.iter().any(|change| change.state.cause == Some(ChangeCause::Owed)) {
+        session
+            .screen
+            .note("To forget an owed reaction, run: saltern dismiss TARGET --owed STATE")?;
+    }
+    if !report.leftovers.is_empty() {
+        session.screen.note(
+            "Leftovers are never removed. To keep one, run: saltern dismiss TARGET --leftover NAME",
+        )?;
+    }
+
     // Suggest the next command: apply the plan, or inspect the job.
     match (command, report.plan) {
         (_, Some(plan)) if !report.changes.is_empty() => {
@@ -281,6 +313,7 @@ async fn show_changes(
     }
 
     let failed = !report.errors.is_empty()
+        || (is_drift && !report.leftovers.is_empty())
         || report.changes.iter().any(|change| {
             (is_drift && change.state.is_drift()) || change.state.status.is_failure()
         });

@@ -109,6 +109,22 @@ pub struct RunArguments {
 }
 
 impl RunArguments {
+    /// Returns the arguments that call `function` with one `argument` on a target. All other
+    /// options have their defaults.
+    pub(super) fn of_call(
+        expression: String,
+        target: TargetOptions,
+        function: &str,
+        argument: String,
+    ) -> Result<Self, CliError> {
+        let command = <Self as clap::Args>::augment_args(clap::Command::new("run"));
+        let defaults = command
+            .try_get_matches_from(["run", "*", function])
+            .and_then(|matches| <Self as clap::FromArgMatches>::from_arg_matches(&matches))
+            .map_err(|error| CliError::Usage(error.to_string()))?;
+        Ok(Self { expression, target, arguments: vec![argument], ..defaults })
+    }
+
     /// Builds the request body that submits the job. Fails if the target is invalid.
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         Ok(SubmitJobRequest {

@@ -4,7 +4,8 @@
 use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, paint, sanitize};
 use super::table::Table;
 use super::{Printable, document};
-use saltern_wire::api::changes::{GroupedChange, JobChanges};
+use saltern_wire::api::changes::{GroupedChange, GroupedLeftover, JobChanges};
+use saltern_wire::text::plural;
 use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ impl Printable for JobChanges {
     /// running, commands that the state tree ran, minions that did not return, and a summary.
     fn nested(&self) -> String {
         let mut text: String = self.changes.iter().map(format_change).collect();
+        text.extend(self.leftovers.iter().map(format_leftover));
         for (message, minions) in &self.errors {
             text += &format!("{} {}\n", paint(BAD, "no state ran:"), format_minion_list(minions));
             text.extend(message.lines().map(format_detail_line));
@@ -68,6 +70,13 @@ impl Printable for JobChanges {
             rows.extend(minions.iter().map(row));
         }
 
+        for GroupedLeftover { leftover, minions } in &self.leftovers {
+            let kind = leftover.kind.as_str();
+            for minion in minions {
+                rows.push([minion.as_str(), "leftover", kind, &leftover.name, &leftover.sls]);
+            }
+        }
+
         for (message, minions) in &self.errors {
             rows.extend(
                 minions.iter().map(|minion| [minion.as_str(), "no state ran", "", message, ""]),
@@ -104,6 +113,18 @@ fn format_change(GroupedChange { state, minions }: &GroupedChange) -> String {
     format!(
         "{label}: {title} ({})\n  on {}\n{details}",
         sanitize(&state.source),
+        format_minion_list(minions)
+    )
+}
+
+/// Formats one leftover, with the minions that have it.
+fn format_leftover(GroupedLeftover { leftover, minions }: &GroupedLeftover) -> String {
+    let title = sanitize(&format!("{} {}", leftover.kind.as_str(), leftover.name));
+    format!(
+        "{}: {} (was in {})\n  on {}\n",
+        paint(WARN, "leftover"),
+        paint(HEAD, &title),
+        sanitize(&leftover.sls),
         format_minion_list(minions)
     )
 }
@@ -153,10 +174,15 @@ fn summary(report: &JobChanges) -> String {
         .filter(|(count, _)| *count > 0)
         .map(|(count, label)| format!("{count} {label}"))
         .collect();
+    let with_leftovers: BTreeSet<_> =
+        report.leftovers.iter().flat_map(|group| &group.minions).collect();
+    let leftovers = (!with_leftovers.is_empty())
+        .then(|| format!(" Leftovers on {}.", plural(with_leftovers.len(), "minion")));
     let revisions = Some(report.format_revisions()).filter(|text| !text.is_empty());
     format!(
-        "Minions: {}.{}",
+        "Minions: {}.{}{}",
         counts.join(", "),
+        leftovers.unwrap_or_default(),
         revisions.map(|text| format!(" At {text}.")).unwrap_or_default()
     )
 }

@@ -24,6 +24,9 @@ pub struct JobChanges {
     pub stale: Vec<Staleness>,
     /// The distinct changes, in the order in which the states run.
     pub changes: Vec<GroupedChange>,
+    /// The distinct leftovers, sorted by kind and name. Only a plan with `leftovers=True` has any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<GroupedLeftover>,
     /// The minions on which no state needs a change.
     pub unchanged: Vec<MinionId>,
     /// The minions that were left alone, because an earlier job had applied the plan there. They
@@ -54,6 +57,45 @@ pub struct Drift {
     pub checked: LogicalTime,
     /// The states that had drifted and that no later run has fixed.
     pub states: Vec<StateSummary>,
+    /// The leftovers that the plan found, if it was made with `leftovers=True`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<Leftover>,
+}
+
+/// A file, package or service that an earlier run managed, that is still on the host, and that the
+/// state tree no longer mentions.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Leftover {
+    /// The kind of the resource.
+    pub kind: ResourceKind,
+    /// The path of the file, or the name of the package or service.
+    pub name: String,
+    /// The SLS that last managed the resource.
+    pub sls: String,
+}
+
+/// The kind of a resource that states manage.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ResourceKind {
+    /// A file, directory or link.
+    File,
+    /// An installed package.
+    Package,
+    /// A service that is running or enabled.
+    Service,
+}
+
+/// One distinct leftover, and the minions that have it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupedLeftover {
+    /// The leftover.
+    #[serde(flatten)]
+    pub leftover: Leftover,
+    /// The ids of the minions with this leftover, sorted.
+    pub minions: Vec<MinionId>,
 }
 
 /// One distinct state result, and the minions that reported it.
@@ -103,6 +145,17 @@ pub enum StateStatus {
     Refused,
     /// The state failed, or would fail.
     Failed,
+}
+
+impl ResourceKind {
+    /// Returns the word for this kind of resource.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::File => "file",
+            Self::Package => "package",
+            Self::Service => "service",
+        }
+    }
 }
 
 impl StateStatus {

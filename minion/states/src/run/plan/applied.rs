@@ -1,13 +1,15 @@
 //! The record of the states that were last applied to this host.
 //!
 //! Plans use the record to tell drift from intended changes. If a state has the same inputs as last
-//! time but would change something, the host has drifted. The record holds only digests.
+//! time but would change something, the host has drifted. The record holds only digests, and the
+//! names of the managed files, packages and services, from which plans find leftovers.
 //!
 //! **Caveats.** The record is written at the end of a run. If it is lost, every change counts as
 //! intended.
 
 use super::digest::{Digest, DigestKey};
 use super::inputs::Inputs;
+use super::leftovers::ManagedResources;
 use super::{StateObservation, would_change};
 use saltern_modules::Host;
 use saltern_sls::compile::State;
@@ -44,6 +46,9 @@ pub(super) struct AppliedRecord {
     /// states. The map key is a digest of `begun <plan>`, of `done <plan>` or of the deployment's
     /// scope.
     jobs: BTreeMap<Digest, JobId>,
+    /// The resources that become leftovers when the state tree no longer mentions them.
+    #[serde(default)]
+    pub(super) managed: ManagedResources,
 }
 
 /// The record of one managed resource, such as a file, package or service. Several states may
@@ -73,8 +78,16 @@ impl AppliedRecord {
         subject: Digest,
         jid: JobId,
     ) -> io::Result<()> {
+        Self::update_durably(data_dir, |applied| applied.record_job(subject, jid))
+    }
+
+    /// Applies `change` to the record, and returns only once it has been synced to disk.
+    pub(super) fn update_durably(
+        data_dir: &Path,
+        change: impl FnOnce(&mut Self),
+    ) -> io::Result<()> {
         let mut applied = Self::load(data_dir);
-        applied.record_job(subject, jid);
+        change(&mut applied);
         applied.save(data_dir)?;
         File::open(data_dir)?.sync_all()
     }

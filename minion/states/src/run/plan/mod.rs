@@ -16,6 +16,7 @@ mod applied;
 mod digest;
 mod guard;
 mod inputs;
+mod leftovers;
 mod removals;
 
 pub(super) use digest::Digest;
@@ -32,7 +33,8 @@ use saltern_modules::{Args, FunctionError, FunctionOutput, Invocation};
 use saltern_sls::compile::{Low, State};
 use saltern_sls::run::{FinishedState, StateCall};
 use saltern_wire::plan::{
-    APPLIED_BY_KEY, CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, PlanId, deployment_scope,
+    APPLIED_BY_KEY, CAUSE_KEY, DEPLOY, DEPLOYMENT_PARAMETERS, HASH_KEY, LEFTOVERS_KEY, PlanId,
+    deployment_scope,
 };
 use saltern_wire::session::{Call, CallResponse};
 use saltern_wire::{JobId, StateResult};
@@ -42,6 +44,9 @@ use std::collections::BTreeMap;
 
 /// The start of every message that tells the operator why a state or a run was refused.
 const REFUSED: &str = "Refused: ";
+
+/// The tag of the result that carries the leftovers of a plan without states.
+const EMPTY_PLAN_TAG: &str = "state_|-plan_|-No states_|-plan";
 
 /// A wrapper around the state function calls of one run. It records the inputs of each state and
 /// the files that the state would overwrite. If the run applies a plan (a reviewed dry run), it
@@ -90,8 +95,12 @@ impl Engine {
         low: Low,
         lock: Option<&RunLock>,
     ) -> Result<FunctionOutput, String> {
+        self.note_selection(verb, args);
         match verb {
-            "plan" => Ok(self.plan(low, lock)),
+            "plan" => self.plan(args, low, lock),
+            "dismiss_leftovers" => {
+                Ok(json!({"dismissed": self.dismiss_leftovers(args, &low)?}).into())
+            }
             "apply_plan" => self.apply_plan(args, low, lock),
             "deploy" => self.deploy(args, low, lock),
             _ => Ok(self.apply_and_record(low, lock, None)),
@@ -101,7 +110,18 @@ impl Engine {
     /// Implements `state.plan`: does a dry run, and adds two fields to each state's result. One is
     /// a hash with which `state.apply_plan` detects later differences, and the other is the cause
     /// of the change, such as drift.
-    fn plan(&self, low: Low, lock: Option<&RunLock>) -> FunctionOutput {
+    ///
+    /// With the argument `leftovers`, the first result also lists those. Fails if they cannot be
+    /// found.
+    fn plan(
+        &self,
+        args: &Args,
+        low: Low,
+        lock: Option<&RunLock>,
+    ) -> Result<FunctionOutput, String> {
+        let wants_leftovers = args.flag("leftovers", false).map_err(|error| error.0)?;
+        let leftovers = if wants_leftovers { self.find_leftovers(args, &low)? } else { Vec::new() };
+
         let run_digest = self.digest_of(&low);
         let mut observer = Observer::for_planning(self);
         let (mut returned, run) = self.apply(low, lock, true, &mut observer);
@@ -120,7 +140,18 @@ impl Engine {
             }
         }
 
-        returned
+        if !leftovers.is_empty()
+            && let Some(results) = returned.value.as_object_mut()
+        {
+            if results.is_empty() {
+                results.insert(EMPTY_PLAN_TAG.into(), empty_plan_entry(run_digest));
+            }
+            if let Some(first) = results.values_mut().next() {
+                first[LEFTOVERS_KEY] = json!(leftovers);
+            }
+        }
+
+        Ok(returned)
     }
 
     /// Implements `state.apply_plan`: applies the states in `low`, but allows only the changes that
@@ -269,7 +300,9 @@ impl Engine {
                 .iter()
                 .map(|finished| (finished, observer.observation_of(&finished.state)));
             AppliedRecord::update(&self.data_dir, |applied| {
-                applied.record_run(self.digest_key(), &self.host, states)
+                applied.record_run(self.digest_key(), &self.host, states);
+                let was_called = |state: &State| observer.states.contains_key(&state.tag());
+                self.record_managed(&mut applied.managed, &run, was_called);
             });
         }
         returned
@@ -415,6 +448,21 @@ impl<'a> Observer<'a> {
             check_result: key.digest_value(&outcome),
         }
     }
+}
+
+/// Returns the result that stands in for the states of a plan that has none. `run` is the digest of
+/// that plan.
+fn empty_plan_entry(run: Digest) -> serde_json::Value {
+    let hash = PlanStateHash { run, state: 0, inputs: 0, check_result: 0 };
+    json!({
+        "name": "No states",
+        "changes": {},
+        "result": true,
+        "comment": "The highstate of this minion is empty",
+        "__id__": "plan",
+        "__run_num__": 0,
+        HASH_KEY: hash.to_string(),
+    })
 }
 
 /// Returns the result for a plan that the job `by` has already applied on this host.

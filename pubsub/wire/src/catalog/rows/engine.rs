@@ -181,7 +181,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.apply_plan",
         parameters: parameters!(
             "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, time_limit: any=None"
+             pillar: any=None, failhard: any=None, time_limit: any=None, leftovers=False"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -222,6 +222,12 @@ pub(super) const ROWS: &[Entry] = &[
         parameters: parameters!("states: any"),
         runner: Runner::Engine,
         flags: &[Flag::NeedsRevisions],
+    },
+    Entry {
+        name: "state.dismiss_leftovers",
+        parameters: parameters!("names: any"),
+        runner: Runner::Engine,
+        flags: &[Flag::NeedsRevisions, Flag::SyncsGrains],
     },
     Entry {
         name: "state.dismiss_owed",
@@ -282,7 +288,7 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.plan",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None, time_limit: any=None"
+             failhard: any=None, time_limit: any=None, leftovers=False"
         ),
         runner: Runner::Engine,
         flags: &[
