@@ -123,6 +123,20 @@ impl Files {
         .await
     }
 
+    /// Ends the hold that a rollback has put on an environment. Returns the index of the log entry.
+    ///
+    /// Fails if `actor` may not roll the environment back, if it is not held, or if the command
+    /// cannot be committed.
+    pub async fn resume(
+        &self,
+        actor: Actor,
+        tree: TreeKind,
+        environment: Environment,
+        request: RequestId,
+    ) -> Result<LogIndex, ApiError> {
+        self.propose(Some(actor), FilesCommand::Resume { tree, environment }, Some(request)).await
+    }
+
     /// Removes an environment whose current revision has the version `previous`. Returns the index
     /// of the log entry.
     ///

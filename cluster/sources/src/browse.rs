@@ -10,6 +10,7 @@ use saltern_wire::api::files::{FileChange, FileView};
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::environment::FileRevision;
 use saltern_wire::files::{Environment, Modes, ObjectId, TreeKind, split_path};
+use saltern_wire::rollback::History;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,9 +36,6 @@ const VIEW_BYTES: usize = 100;
 /// The time limit for computing the line diff of one file. If it runs out, the diff is still
 /// correct but may not be the shortest.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(50);
-
-/// The minimum number of hex digits in a commit id prefix that selects a revision.
-const DIGITS_MIN: usize = 4;
 
 /// Read-only access to the revisions of one environment, on behalf of one operator.
 pub struct Browser<'a> {
@@ -179,41 +177,28 @@ impl Browser<'_> {
         self.sources.walk(self.tree, Some(&self.reader.actor), work).await
     }
 
-    /// Returns the revision whose id begins with `digits`, or the current one for `None`, together
-    /// with its predecessor if there is one. Fails with `NotFound` unless exactly one revision
-    /// matches.
+    /// Returns the revision whose number is `digits` or whose id begins with them, or the current
+    /// one for `None`, together with its predecessor if there is one. Fails with `NotFound` unless
+    /// exactly one revision matches.
     fn find_revision(
         &self,
         digits: Option<&str>,
     ) -> Result<(ObjectId, Option<ObjectId>), ApiError> {
-        let log: Vec<ObjectId> = self.log()?.iter().map(|revision| revision.commit).collect();
-        let Some(digits) = digits else { return Ok((log[0], log.get(1).copied())) };
-        let has_prefix = |commit: &ObjectId| {
-            digits.len() >= DIGITS_MIN && commit.to_string().starts_with(digits)
-        };
-        match log.iter().position(has_prefix) {
-            Some(at) if log.iter().all(|other| *other == log[at] || !has_prefix(other)) => {
-                Ok((log[at], log.get(at + 1).copied()))
-            }
-            _ => Err(self.not_found(&format!("unique revision starting with {digits:?}"), "log")),
-        }
+        let log = self.log()?;
+        let history = History { tree: self.tree, environment: &self.environment, revisions: &log };
+        let found = digits.map_or(Ok(&log[0]), |digits| history.find(digits));
+        let found =
+            found.map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?;
+        let before = log.iter().find(|revision| revision.version < found.version);
+        Ok((found.commit, before.map(|before| before.commit)))
     }
 
     fn no_file(&self, path: &str) -> ApiError {
-        self.not_found(&format!("file {path:?}"), "list")
-    }
-
-    /// Builds a `NotFound` error for `what` that points the operator to
-    /// `saltern files <subcommand>`.
-    fn not_found(&self, what: &str, subcommand: &str) -> ApiError {
         let Self { tree, environment, .. } = self;
-        ApiError::new(
-            ApiErrorCode::NotFound,
-            format!(
-                "{tree}/{environment} has no {what}; run `saltern files {subcommand}` to see what \
-                 exists"
-            ),
-        )
+        let message = format!(
+            "{tree}/{environment} has no file {path:?}; run `saltern files list` to see what exists"
+        );
+        ApiError::new(ApiErrorCode::NotFound, message)
     }
 }
 

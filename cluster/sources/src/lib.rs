@@ -24,6 +24,7 @@ mod follow;
 pub mod git_http;
 mod publish;
 mod remote;
+mod rollback;
 mod roots;
 mod slots;
 mod spool;

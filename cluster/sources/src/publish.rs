@@ -194,6 +194,9 @@ impl Sources {
         let environment = change.environment.clone();
         let actor = change.actor.clone();
         let previous = current.as_ref().map(|current| current.version);
+        if current.as_ref().is_some_and(|current| current.sources != sources) {
+            self.require_not_held(tree, &environment, actor.as_ref())?;
+        }
 
         // An environment without any sources is removed.
         if sources.is_empty() {

@@ -38,6 +38,11 @@ LOG_LINES_MAX, LOG_CHARS_MAX = 200, 20000
 DEPTH_MAX = 64
 # The functions that write Salt's grains file, which is deleted when this process exits.
 GRAIN_WRITERS = re.compile(r"grains\.(set|append|remove|del)")
+# The functions of Salt that apply states, which a frozen minion must not run.
+STATE_RUNNERS = re.compile(
+    r"state\.(apply|highstate|sls|sls_id|top|single|high|low|template|template_str|pkg|run_request"
+    r"|orchestrate)$"
+)
 
 
 class Unavailable(Exception):
@@ -337,6 +342,8 @@ class Salt:
                 return lambda *_args, **_kwargs: True
             if asked.match(name):
                 return lambda *args, **kwargs: bridge._ask(name, *args, **kwargs)
+            if STATE_RUNNERS.match(name):
+                return bridge._unless_frozen(found(loader, name))
             return bridge._reporting_grains(found(loader, name)) if GRAIN_WRITERS.match(name) else found(loader, name)
 
         class Pillar:
@@ -355,6 +362,16 @@ class Salt:
     def _ask(self, function, /, *args, **kwargs):
         keywords = {name: value for name, value in kwargs.items() if not name.startswith("__")}
         return self.wire.ask("call", function=function, arguments=args, keywords=keywords)
+
+    def _unless_frozen(self, function):
+        """Wraps `function`, which applies states, so that it fails on a frozen minion."""
+        @functools.wraps(getattr(function, "func", function))
+        def wrapper(*args, **kwargs):
+            test = kwargs.get("test")
+            if not (self.test if test is None else test):
+                self._ask("__require_unfrozen__")
+            return function(*args, **kwargs)
+        return wrapper
 
     def _reporting_grains(self, function):
         """Wraps `function` so that the grains it changes are reported to the minion."""

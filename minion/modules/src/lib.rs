@@ -303,11 +303,17 @@ fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> FunctionResu
 
 /// Returns the job outcome for a function that does not exist, with Salt's message and return code.
 pub fn unavailable(function: &str) -> Outcome {
+    let advice = match function {
+        "state.pause" | "state.resume" | "state.soft_kill" | "state.get_pauses" => {
+            " To stop state runs on a host, including one in progress, use `saltern freeze`."
+        }
+        _ => "",
+    };
     Outcome {
         kind: OutcomeKind::Finished,
         success: false,
         retcode: RETCODE_UNAVAILABLE,
-        value: Value::String(format!("'{function}' is not available.")),
+        value: Value::String(format!("'{function}' is not available.{advice}")),
         duration_ms: 0,
     }
 }

@@ -14,6 +14,10 @@ const WAITING_MAX: usize = 256;
 /// The time for which a `mine.get` call waits for a master, long enough for several Raft elections.
 const MINE_GET_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The time for which a run in progress waits to hear whether the minion has been frozen. The run
+/// continues without an answer.
+const FREEZE_POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A call that the agent relays to a master for a running function.
 pub(super) struct RelayedCall {
     pub call: Call,
@@ -120,5 +124,8 @@ impl RelayQueue {
 
 /// Returns the time for which `call` may wait for a master.
 fn timeout_for(call: &Call) -> Duration {
+    if matches!(call, Call::Freeze { confirmed: false }) {
+        return FREEZE_POLL_TIMEOUT;
+    }
     if matches!(call, Call::MineGet { .. }) { MINE_GET_TIMEOUT } else { MASTER_CALL_TIMEOUT }
 }

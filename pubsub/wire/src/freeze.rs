@@ -4,6 +4,7 @@
 //! freeze therefore never ends another's. A freeze expires by the cluster's logical time, and a
 //! minion only learns whether it still exists.
 
+use crate::function::Invocation;
 use crate::target::Target;
 use crate::{JobId, LogicalTime, MinionId};
 use schemars::JsonSchema;
@@ -128,6 +129,15 @@ impl fmt::Display for FreezeView {
         let verb = if self.minions.len() == 1 { "is" } else { "are" };
         write!(out, "{} {verb} {}", self.minions_text(), self.freeze)
     }
+}
+
+/// Returns the call that a token must be allowed to run on a minion in order to freeze it and to
+/// lift its own freezes or, with `overrides_others`, to lift the freezes of other operators.
+pub fn permission(overrides_others: bool) -> Invocation {
+    let function = if overrides_others { "state.enable" } else { "state.disable" };
+
+    // A token that may disable only certain states must not stop all of them.
+    Invocation { function: function.into(), arguments: vec!["*".into()], ..Invocation::default() }
 }
 
 /// Joins the first [`NAMED_MAX`] of `items` with commas, and appends the number of the others.

@@ -21,8 +21,7 @@ use roaring::RoaringBitmap;
 use saltern_wire::Ordinal;
 use saltern_wire::access::{Actor, Denied, Grant, Role};
 use saltern_wire::audit::truncate_audit_text;
-use saltern_wire::freeze::{Freeze, FreezeChange, REASON_BYTES_MAX};
-use saltern_wire::function::Invocation;
+use saltern_wire::freeze::{Freeze, FreezeChange, REASON_BYTES_MAX, permission};
 use saltern_wire::time::human_millis;
 use std::time::Duration;
 
@@ -111,17 +110,7 @@ pub(super) fn authorize(
     actor_name: &str,
     command: &FreezeCommand,
 ) -> Result<(), Denied> {
-    let function = match command.action {
-        FreezeAction::Freeze { .. } | FreezeAction::Unfreeze { force: false } => "state.disable",
-        FreezeAction::Unfreeze { force: true } => "state.enable",
-    };
-
-    // A token that may disable only certain states must not stop all of them.
-    let call = Invocation {
-        function: function.into(),
-        arguments: vec!["*".into()],
-        ..Invocation::default()
-    };
+    let call = permission(command.action == FreezeAction::Unfreeze { force: true });
     let names = command.minions.iter().map(|ordinal| index.names.get(&Ordinal(ordinal)));
     granted.may_run(actor_name, &call, names)
 }

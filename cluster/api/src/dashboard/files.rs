@@ -16,6 +16,7 @@ use saltern_wire::api::ApiErrorCode;
 use saltern_wire::environment::{EnvironmentRecord, FileRevision, Source};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::master::MasterRecord;
+use saltern_wire::rollback::hold_notice;
 use saltern_wire::text::plural;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -109,7 +110,10 @@ fn overview(environments: &[EnvironmentRecord], replicas: &Replicas) -> Markup {
 
     let columns =
         ["Environment", "Revision", "Masters", "~Description", "~Published by", "~Published"];
-    table(&plural(environments.len(), "environment"), &columns, rows)
+    html! {
+        @for environment in environments { (hold_warning(environment)) }
+        (table(&plural(environments.len(), "environment"), &columns, rows))
+    }
 }
 
 /// Renders the sources and the usable revisions of one environment.
@@ -124,6 +128,7 @@ fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> 
                 code { (stale.source) } ": " (stale.reason)
             }
         }
+        (hold_warning(environment))
         (table("Sources in order of priority: a file comes from the first source that has \
                 it", &source_columns, html! {
             @for source in &environment.current.sources { (source_row(source)) }
@@ -143,6 +148,15 @@ fn environment_details(environment: &EnvironmentRecord, replicas: &Replicas) -> 
                 }
             }
         }))
+    }
+}
+
+/// Renders a warning if a rollback holds the environment.
+fn hold_warning(record: &EnvironmentRecord) -> Markup {
+    html! {
+        @if record.held {
+            p class="alert warn" { (hold_notice(record.tree, &record.name, &record.current)) }
+        }
     }
 }
 

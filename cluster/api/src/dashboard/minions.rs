@@ -131,6 +131,7 @@ pub(super) fn list_body(
     Ok(html! {
         (search_form(parameters, list))
         (live_section("minions", results))
+        p class="actions" { a class="button quiet" href="/ui/freezes" { "Freezes" } }
     })
 }
 
@@ -224,6 +225,9 @@ fn status(minion: &MinionView) -> Markup {
         @if let Some(problem) = problem {
             p class="alert warn" { (problem) }
         }
+        @for freeze in &minion.freezes {
+            p class="alert warn" { (freeze.to_string()) }
+        }
     }
 }
 
@@ -294,6 +298,7 @@ pub(super) fn show_body(
     now: LogicalTime,
 ) -> Markup {
     let run_path = Path::new("/ui/run").query("target", &minion.id).query("function", "test.ping");
+    let freeze_path = Path::new("/ui/freezes").query("target", &minion.id);
     let key_path = Path::new("/ui/keys").query("id", &minion.id);
 
     let summary = html! {
@@ -318,6 +323,10 @@ pub(super) fn show_body(
         p class="actions" {
             @if viewer.has_role(Role::Operator) {
                 a class="button" href=(run_path) { "Run a job on this minion" }
+                " "
+                a class="button quiet" href=(freeze_path) {
+                    @if minion.freezes.is_empty() { "Freeze" } @else { "Unfreeze" }
+                }
             }
             " "
             a class="button quiet" href=(key_path) { "View key" }

@@ -23,6 +23,7 @@ mod components;
 mod drills;
 mod events;
 mod files;
+mod freezes;
 pub mod html;
 mod jobs;
 mod json;
@@ -95,6 +96,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
         .route("/ui/", get(cluster::show))
         .route("/ui/minions", get(minions::list))
         .route("/ui/minions/{id}", get(minions::show))
+        .route("/ui/freezes", get(freezes::show))
         .route("/ui/keys", get(keys::list))
         .route("/ui/jobs", get(jobs::list))
         .route("/ui/jobs/{jid}", get(jobs::show))
@@ -109,6 +111,7 @@ pub fn router(api: &Arc<Api>, deadline: DeadlineState) -> Router<Arc<Api>> {
     // A confirmation page needs the same role as the action that it confirms.
     let operator_pages = Router::new()
         .route("/ui/run", get(run::show).post(run::submit))
+        .route("/ui/freezes/change", post(freezes::change))
         .route("/ui/jobs/{jid}/change", get(jobs::confirm).post(jobs::change));
     let admin_pages = Router::new().route("/ui/keys/decide", get(keys::confirm).post(keys::decide));
 

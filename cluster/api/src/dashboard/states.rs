@@ -68,6 +68,7 @@ pub(super) fn distinct_changes(job: &JobChanges) -> Markup {
     let plan = job.plan.filter(|_| !job.changes.is_empty());
 
     html! {
+        @for notice in &job.notices { p class="alert warn" { (notice) } }
         h2 { (plural(job.changes.len(), "distinct change")) }
         dl class="facts small" {
             (fact("Revisions", code(job.format_revisions())))

@@ -3,7 +3,7 @@
 
 use super::{Api, ApiResult};
 use crate::http::{HttpError, JsonBody, Operator, Query};
-use crate::routes::extract::Fresh;
+use crate::routes::extract::{ClientRequestId, Fresh};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, State};
@@ -18,6 +18,7 @@ use saltern_wire::access::{Grant, Role};
 use saltern_wire::api::ApiErrorCode;
 use saltern_wire::api::files::{
     EnvironmentView, FileChange, FileView, PushNeeds, PushOffer, PushResult, RemoveSources,
+    ResumeRequest, RollbackRequest,
 };
 use saltern_wire::environment::{EnvironmentRecord, FileRevision};
 use saltern_wire::files::{Environment, ObjectId, Root, TreeKind};
@@ -239,6 +240,41 @@ pub async fn remove(
     JsonBody(request): JsonBody<RemoveSources>,
 ) -> ApiResult<PushResult> {
     Ok(api.answer(api.sources().remove(&pusher, request).await?))
+}
+
+/// Handles `POST /v1/files/rollback`: makes an earlier revision current again, and holds the
+/// environment there.
+///
+/// Fails if the caller may not roll the environment back, if there is no such revision, or if the
+/// change cannot be committed.
+pub async fn roll_back(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    MayPush(pusher): MayPush,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<RollbackRequest>,
+) -> ApiResult<PushResult> {
+    let request_id = request_id.bind(&api, &operator, "files.rollback", &request)?;
+    Ok(api.answer(api.sources().roll_back(&pusher, request, request_id).await?))
+}
+
+/// Handles `POST /v1/files/resume`: lets an environment take changes again after a rollback, and
+/// returns the request.
+///
+/// Fails if the caller may not roll the environment back, if it is not held, or if the change
+/// cannot be committed.
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: MayPush,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<ResumeRequest>,
+) -> ApiResult<ResumeRequest> {
+    let request_id = request_id.bind(&api, &operator, "files.resume", &request)?;
+    api.files
+        .resume(operator.actor(), request.tree, request.environment.clone(), request_id)
+        .await?;
+    Ok(api.answer(request))
 }
 
 /// Handles `POST /v1/files/update`: updates from the configured file sources now, and returns the

@@ -35,6 +35,7 @@ pub mod extract;
 pub mod files;
 pub(crate) mod filter;
 pub mod forecast;
+pub mod freeze;
 mod git;
 pub mod health;
 pub mod history;

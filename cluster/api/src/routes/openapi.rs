@@ -5,6 +5,7 @@
 use super::Api;
 use super::extract::{ClientRequestId, Fresh, FreshnessQuery};
 use super::files::MayPush;
+use super::freeze::MayFreeze;
 use crate::http::{HttpError, JsonBody, PathPart, Query};
 use axum::extract::State;
 use axum::handler::Handler;
@@ -245,6 +246,8 @@ impl Describe for axum::body::Body {
             json!({ "content": { "application/octet-stream": { "schema": schema } } });
     }
 }
+
+impl Describe for MayFreeze {}
 
 impl Describe for MayPush {}
 

@@ -3,7 +3,7 @@
 use super::openapi::Route;
 use super::{
     audit, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
-    history, job, job_control, key, member, mine, minion, moves, pillar, snapshot, token,
+    freeze, history, job, job_control, key, member, mine, minion, moves, pillar, snapshot, token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -83,6 +83,10 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .role(Viewer),
         Route::get("/v1/minions/{id}", minion::show, "Get a minion with its grains").role(Viewer),
+        Route::get("/v1/freezes", freeze::list, "List the frozen minions").role(Viewer),
+        Route::post("/v1/freezes", freeze::freeze, "Stop state runs on minions").role(Operator),
+        Route::post("/v1/freezes/lift", freeze::unfreeze, "Allow state runs on minions again")
+            .role(Operator),
         Route::post("/v1/minions/{id}/labels", pillar::label, "Set or remove a minion's labels"),
         Route::get(
             "/v1/minions/{id}/pillar",
@@ -117,6 +121,10 @@ pub(super) fn routes() -> Vec<Route> {
             "Remove an environment or some of its sources",
         )
         .role(Operator),
+        Route::post("/v1/files/rollback", files::roll_back, "Restore an earlier revision")
+            .role(Operator),
+        Route::post("/v1/files/resume", files::resume, "Take changes again after a rollback")
+            .role(Operator),
         Route::post(
             "/v1/files/update",
             files::update,

@@ -312,7 +312,8 @@ impl Jobs {
         // job that needs revisions gets the current ones.
         let is_admin = actor.as_ref().is_some_and(|actor| actor.role == Role::Admin);
         let by_admin = planned.as_ref().map_or(is_admin, |plan| plan.by_admin);
-        let revisions = planned.map(|plan| plan.revisions);
+        let selected = plan::selected_revisions(tables, &call)?;
+        let revisions = planned.map(|plan| plan.revisions).or(selected);
 
         // A minion may start a batch job hours later, when the pillar has changed.
         let pillar_version = self.pillar.as_ref().and_then(saltern_pillar::Pillars::version);
@@ -485,7 +486,7 @@ pub fn submitted(tables: &Tables, jid: JobId, targeted: Vec<MinionId>) -> Submit
 ///
 /// A caller that is not an admin gets `Forbidden`, just as for minions outside its scope, so it
 /// cannot probe which minions exist.
-fn no_match(actor: Option<&Actor>) -> ApiError {
+pub fn no_match(actor: Option<&Actor>) -> ApiError {
     match actor {
         Some(actor) if actor.role != Role::Admin => {
             let denied = Denied::NoTargets { who: actor.name.clone() };

@@ -9,10 +9,11 @@ use saltern_store::Tables;
 use saltern_wire::access::Actor;
 use saltern_wire::api::{ApiError, ApiErrorCode};
 use saltern_wire::fetch::Revisions;
-use saltern_wire::files::TreeKind;
+use saltern_wire::files::{Environment, TreeKind};
 use saltern_wire::function::Invocation;
 use saltern_wire::plan::{APPLY_PLAN, PLAN, PlanId};
-use saltern_wire::{JobId, LogicalTime, Ordinal, Value};
+use saltern_wire::rollback::{AT_KEYWORD, History};
+use saltern_wire::{JobId, LogicalTime, Ordinal, Value, catalog};
 
 /// The properties, other than arguments, that a `state.apply_plan` job inherits from its plan (the
 /// earlier dry run that it applies).
@@ -102,6 +103,50 @@ pub(super) fn fill_in_from_plan(
     revisions.stale.extend(stale);
 
     Ok(Some(PlanProperties { jid, opened: plan.opened, revisions, by_admin: plan.job.by_admin }))
+}
+
+/// Returns the revisions for a `state.plan` call whose argument `at` selects a revision of its
+/// environment, or `None` for any other call. The pillar and all other environments are current.
+///
+/// Fails with `Invalid` if the arguments are malformed, and with `NotFound` unless `at` selects
+/// exactly one usable revision.
+pub(super) fn selected_revisions(
+    tables: &Tables,
+    call: &Invocation,
+) -> Result<Option<Revisions>, ApiError> {
+    if call.function != PLAN {
+        return Ok(None);
+    }
+
+    // Only keywords are read here, so a positional `saltenv` or `at` would go unnoticed.
+    let at = call.keywords.get(AT_KEYWORD);
+    let position = |name: &str| {
+        let parameters = catalog::parameters_of(PLAN).unwrap_or_default();
+        parameters.iter().position(|parameter| parameter.name == name).unwrap_or(usize::MAX)
+    };
+    if call.arguments.len() > position(if at.is_some() { "saltenv" } else { AT_KEYWORD }) {
+        let message = "a plan at an earlier revision has too many positional arguments; pass \
+                       at= and saltenv= as keywords";
+        return Err(ApiError::new(ApiErrorCode::Invalid, message));
+    }
+
+    let Some(at) = at else { return Ok(None) };
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let name = call.keywords.get("saltenv").filter(|name| !name.is_null());
+    let environment = Environment::new(name.map_or_else(|| "base".into(), text))
+        .map_err(|error| ApiError::new(ApiErrorCode::Invalid, error.to_string()))?;
+
+    let tree = TreeKind::Files;
+    let record = tables.environment(tree, &environment);
+    let usable: Vec<_> = record.iter().flat_map(|record| record.revisions()).cloned().collect();
+    let commit = History { tree, environment: &environment, revisions: &usable }
+        .find(&text(at))
+        .map_err(|error| ApiError::new(ApiErrorCode::NotFound, error.to_string()))?
+        .commit;
+
+    let mut revisions = tables.revisions();
+    revisions.files.insert(environment, commit);
+    Ok(Some(revisions))
 }
 
 /// Returns the error for a target that matches the minions `matched`, none of which is in `plan`.

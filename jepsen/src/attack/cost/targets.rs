@@ -103,6 +103,11 @@ async fn send_target(
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
     post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;
 
+    let freeze = json!({"target": target, "reason": "an expensive target"});
+    post(attack, "POST /v1/freezes", description, expected, &freeze.to_string()).await?;
+    let unfreeze = json!({"target": target}).to_string();
+    post(attack, "POST /v1/freezes/lift", description, expected, &unfreeze).await?;
+
     // Send it through the web UI's form, which needs the anti-CSRF form key and a unique request
     // id.
     let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
@@ -190,6 +195,15 @@ async fn send_globs(attack: &CostAttack<'_>) -> anyhow::Result<()> {
             )
             .await?;
         }
+
+        let number = attack.requests.load(Ordering::Relaxed);
+        let request = RequestId::from_bytes(u128::from(number).to_be_bytes());
+        let form = format!(
+            "form_key={}&request={request}&operation=unfreeze&target={}",
+            attack.login.form_key,
+            escaped(glob)
+        );
+        post(attack, "POST /ui/freezes/change", description, expected, &form).await?;
 
         // An enrolment restricts its keys to the minion ids that match a glob. Any public key will
         // do.

@@ -9,6 +9,7 @@
 use super::{MASTER_CALL_TIMEOUT, Masters, Pending, Relay, Request, Response};
 use futures::StreamExt;
 use saltern_wire::limits::SESSION_MESSAGE_BYTES_MAX;
+use saltern_wire::session::Call;
 use saltern_wire::{decode, encode};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -111,6 +112,9 @@ impl Masters for SocketMasters {
     #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();
+        // A run in progress must not wait for a stopped agent just to ask about a freeze.
+        let is_optional = matches!(request, Request::Master(Call::Freeze { confirmed: false }));
+        let retry_timeout = if is_optional { Duration::ZERO } else { self.retry_timeout };
         let request = encode(&request);
         let mut sent = self.write(&request);
         Box::new(move || {
@@ -128,7 +132,7 @@ impl Masters for SocketMasters {
                                 .into(),
                         );
                     }
-                    Err(error) if waited >= self.retry_timeout || !self.data_dir.is_dir() => {
+                    Err(error) if waited >= retry_timeout || !self.data_dir.is_dir() => {
                         return Err(format!(
                             "cannot reach the minion with the data directory {}: {error}; start \
                              saltern-minion and run this command as the same user, or pass \

@@ -105,6 +105,15 @@ impl Engine {
                 last_progress = progress;
             }
 
+            // After a freeze, every remaining state fails without running.
+            if !test
+                && !mock
+                && let Some(refusal) = self.freeze_during_run()
+            {
+                run.handle(Outcome::Failed(refusal));
+                continue;
+            }
+
             // Hand a state with `parallel` to another thread, as soon as its function is due.
             let mut warning = None;
             if let Call::State(StateCall { state, .. }) = &call

@@ -15,6 +15,7 @@ use saltern_sls::top::{self, SlsSelection};
 use saltern_sls::{Document, Error, Renderer};
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::plan::STARTUP_KEYWORD;
+use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -265,6 +266,12 @@ impl Engine {
             }
         }
 
+        // The master that opens a job turns `at` into the job's revisions.
+        if verb == "plan" && args.get(AT_KEYWORD).is_some() && self.host.context.job.is_none() {
+            let message = "argument at works only in a job; use `saltern plan --at`";
+            return Err(ArgumentError(message.into()).into());
+        }
+
         if let Some(result) = self.check_disabled(verb, args)? {
             return Ok(result.into());
         }
@@ -301,6 +308,7 @@ impl Engine {
         };
         let controls = self.run_context.controls_of_run(verb, queue).map_err(pillar_error)?;
         self.inherit_test_mode(verb, args, &controls.map_err(refuse)?).map_err(refuse)?;
+        self.check_freeze(verb).map_err(refuse)?;
 
         let renderer = self.renderer().map_err(pillar_error)?;
         if verb == "show_top" {
@@ -354,6 +362,7 @@ impl Engine {
                 if is_terse {
                     remove_unchanged_states(&mut returned.value);
                 }
+                self.warn_if_frozen(&mut returned);
                 Ok(returned)
             }
         }

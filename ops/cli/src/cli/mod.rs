@@ -5,7 +5,7 @@
 //!   saltern [global options] NOUN VERB …
 //!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
 //!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
-//!     deploy · enrolment
+//!     deploy · enrolment · freeze · unfreeze · freezes
 //! ```
 //!
 //! Each noun has a file with its arguments and verbs. A verb sends requests through
@@ -28,6 +28,7 @@ mod enrolment;
 mod event;
 pub(crate) mod files;
 pub(crate) mod follow;
+mod freeze;
 mod global;
 mod history;
 pub(crate) mod job;
@@ -185,6 +186,8 @@ enum ApiCommand {
     Plan(plan::PlanCommand),
     /// Make minions forget an owed reaction or a leftover
     Dismiss(dismiss::DismissArguments),
+    #[command(flatten)]
+    Freeze(freeze::FreezeCommand),
     /// Inspect, pause, resume and kill jobs
     #[command(subcommand)]
     Job(job::JobCommand),
@@ -419,6 +422,7 @@ impl ApiCommand {
             Self::Run(arguments) => run::run(arguments, session).await,
             Self::Plan(command) => plan::run(command, session).await,
             Self::Dismiss(arguments) => dismiss::run(arguments, session).await,
+            Self::Freeze(command) => freeze::run(command, session).await,
             Self::Enrolment(command) => enrolment::run(command, session).await,
             Self::Job(command) => job::run(command, session).await,
             Self::Files(command) => files::run(command, session).await,

@@ -17,6 +17,7 @@ use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
 use saltern_wire::job::Progress;
 use saltern_wire::plan::{APPLY_PLAN, ChangeCause, DEPLOY, PLAN, PlanId};
+use saltern_wire::rollback::AT_KEYWORD;
 use saltern_wire::target::Target;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,9 +30,10 @@ pub enum PlanCommand {
     /// The command shows each change, the minions that it affects and its cause. It prints a plan
     /// id that you can pass to `saltern apply`.
     #[command(
-        after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
+        after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev\n  \
+                      saltern plan '*' --at 3f2a9c"
     )]
-    Plan(CheckArguments),
+    Plan(PlanArguments),
     /// Apply the changes in a plan from `saltern plan`
     ///
     /// A minion refuses to apply a state that has changed since the plan was made.
@@ -81,6 +83,20 @@ pub struct CheckArguments {
     /// highstate no longer mentions. Nothing removes them
     #[arg(long)]
     leftovers: bool,
+}
+
+/// The arguments of `saltern plan`.
+#[derive(Debug, clap::Args)]
+pub struct PlanArguments {
+    #[command(flatten)]
+    check: CheckArguments,
+    /// Plan with an earlier revision of the state tree: its number in `saltern files log`, or a
+    /// prefix of its id
+    ///
+    /// The revision belongs to the environment in saltenv=, or else to base. The pillar and all
+    /// other environments are at their current revisions.
+    #[arg(long, value_name = "REVISION")]
+    at: Option<String>,
 }
 
 /// The arguments of `saltern apply`.
@@ -152,9 +168,8 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
             return show_changes(&command, apply.plan, session).await;
         }
         PlanCommand::Apply(apply) => (apply.to_request()?, apply.waiting),
-        PlanCommand::Plan(check) | PlanCommand::Drift(check) => {
-            (check.to_request()?, check.selection.waiting)
-        }
+        PlanCommand::Plan(plan) => (plan.to_request()?, plan.check.selection.waiting),
+        PlanCommand::Drift(check) => (check.to_request()?, check.selection.waiting),
         PlanCommand::Deploy(selection) => (selection.to_request(DEPLOY)?, selection.waiting),
     };
 
@@ -196,6 +211,15 @@ impl CheckArguments {
     fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
         let mut request = self.selection.to_request(PLAN)?;
         request.raw_arguments.extend(self.leftovers.then(|| "leftovers=True".to_owned()));
+        Ok(request)
+    }
+}
+
+impl PlanArguments {
+    /// Builds the request that makes the plan.
+    fn to_request(&self) -> Result<SubmitJobRequest, CliError> {
+        let mut request = self.check.to_request()?;
+        request.raw_arguments.extend(self.at.iter().map(|at| format!("{AT_KEYWORD}={at}")));
         Ok(request)
     }
 }
@@ -274,6 +298,7 @@ async fn show_changes(
     }
 
     session.screen.show(&report)?;
+    session.show_notices(&report.notices)?;
     for stale in &report.stale {
         session.screen.warn(&sanitize(&stale.to_string()))?;
     }

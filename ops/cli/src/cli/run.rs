@@ -190,6 +190,7 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
     };
 
     let submitted: SubmittedJob = session.unwrap_response(response)?;
+    session.show_notices(&submitted.notices)?;
     let jid = submitted.jid;
     let result = wait_and_report(&arguments, submitted, session).await;
     result.inspect_err(|_| lookup::note_job_was_submitted(jid, "saltern job show", session))

@@ -54,6 +54,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-list", list::<FileView>()),
         ("files-log", list::<FileRevision>()),
         ("files-push", single::<PushResult>()),
+        ("freezes", list::<saltern_wire::freeze::FreezeView>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
         ("job-list", with_lines::<JobPage, JobSummary>()),
         ("job-show", single::<JobView>()),
@@ -73,6 +74,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("state-test", list::<saltern_wire::migration::TestCase>()),
         ("token-list", list::<TokenRecord>()),
         ("token-whoami", single::<WhoAmI>()),
+        ("unfreeze", single::<saltern_wire::freeze::UnfreezeResult>()),
     ];
 
     std::fs::create_dir_all(dir)?;

@@ -85,6 +85,14 @@ impl Session {
         Ok(response.value)
     }
 
+    /// Prints each of a job's `notices` as a warning. Fails if stderr cannot be written.
+    pub fn show_notices(&mut self, notices: &[String]) -> Result<(), CliError> {
+        for notice in notices {
+            self.screen.warn(&crate::output::style::sanitize(notice))?;
+        }
+        Ok(())
+    }
+
     /// Asks the operator to confirm `question` on the terminal.
     ///
     /// Fails with `Declined` unless the operator types `y` or `yes`, and with `Usage` if standard

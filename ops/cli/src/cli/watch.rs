@@ -40,6 +40,7 @@ pub(super) fn is_watchable(command: &ApiCommand) -> bool {
         command,
         ApiCommand::Mine(_)
             | ApiCommand::Audit(_)
+            | ApiCommand::Freeze(super::freeze::FreezeCommand::Freezes)
             | ApiCommand::Enrolment(super::enrolment::EnrolmentCommand::List)
             | ApiCommand::Key(KeyCommand::List { .. } | KeyCommand::Show(_))
             | ApiCommand::Job(

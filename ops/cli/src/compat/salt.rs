@@ -248,6 +248,7 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
     };
 
     let submitted: SubmittedJob = session.unwrap_response(response)?;
+    session.show_notices(&submitted.notices)?;
     if arguments.safe_limit().is_some_and(|limit| submitted.targeted.len() >= limit as usize) {
         arguments.batch = Some(arguments.batch_safe_size);
         let notice = "\nNOTICE: Too many minions targeted, switching to batch execution.";

@@ -8,6 +8,7 @@
 
 mod backup;
 mod files;
+mod freezes;
 mod moves;
 mod pressure;
 mod regions;
@@ -105,6 +106,7 @@ impl Metrics {
         pressure::register(&mut registry, api);
         backup::register(&mut registry, api);
         files::register(&mut registry, api);
+        freezes::register(&mut registry, api);
 
         register_counter(
             &mut registry,

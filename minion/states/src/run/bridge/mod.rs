@@ -222,6 +222,10 @@ impl Peer for SaltCallbacks<'_> {
     }
 
     fn call(&self, call: &Invocation) -> Result<Value, String> {
+        if call.function == super::freeze::BRIDGE_CALL {
+            return self.run_context.require_unfrozen().map(|()| Value::Null);
+        }
+
         let host = HOST
             .with_borrow(Weak::upgrade)
             .filter(|_| self.run_context.templates.is_built_in(&call.function));

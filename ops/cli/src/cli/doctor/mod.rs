@@ -11,6 +11,7 @@
 
 mod ca_shares;
 mod congestion;
+mod holds;
 mod judge;
 mod pillar;
 mod probe;
@@ -176,6 +177,12 @@ pub(super) async fn examine(
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
+
+    let freezes: Vec<saltern_wire::freeze::FreezeView> = client.get("/v1/freezes", "").await?.value;
+    findings.extend(freezes.iter().map(holds::judge_freeze));
+    let environments: Vec<saltern_wire::api::files::EnvironmentView> =
+        client.get("/v1/files/environments", "").await?.value;
+    findings.extend(environments.iter().filter_map(holds::judge_hold));
 
     // Report masters that handed out a wrong share of the CA's key. An error is ignored.
     if let Ok(secrets) =

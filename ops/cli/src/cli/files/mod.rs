@@ -2,6 +2,7 @@
 
 mod pages;
 mod push;
+mod rollback;
 
 pub(crate) use push::link_rules;
 
@@ -43,7 +44,7 @@ pub enum FilesCommand {
     List {
         /// List only this file or directory
         path: Option<String>,
-        /// The id of a revision, or a prefix of the id [default: the current revision]
+        /// The number of a revision, or a prefix of its id [default: the current revision]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
@@ -54,7 +55,7 @@ pub enum FilesCommand {
     Show {
         /// The file's path, as written after salt://
         path: String,
-        /// The id of a revision, or a prefix of the id [default: the current revision]
+        /// The number of a revision, or a prefix of its id [default: the current revision]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
@@ -73,6 +74,36 @@ pub enum FilesCommand {
     /// List the available revisions of an environment, newest first
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(EnvironmentOptions),
+    /// Go back to an earlier revision of an environment
+    ///
+    /// The command shows what changes, and asks for confirmation. The environment then takes no
+    /// pushes and ignores its Git remotes and watched directories, until you run `saltern files
+    /// resume`. No minion changes until you apply states.
+    #[command(after_help = "Examples:\n  saltern files rollback\n  saltern files rollback 3f2a9c \
+                            --pillar")]
+    Rollback {
+        /// The revision to restore: its number in `saltern files log`, or a prefix of its id
+        /// [default: the previous revision with other files]
+        #[arg(value_name = "REVISION")]
+        to: Option<String>,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        which: EnvironmentOptions,
+    },
+    /// Let an environment take changes again after a rollback
+    ///
+    /// Its Git remotes and watched directories are published again, so fix them first. Pushed files
+    /// stay as they are until the next push.
+    #[command(after_help = "Example:\n  saltern files resume --env dev")]
+    Resume {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+        #[command(flatten)]
+        which: EnvironmentOptions,
+    },
     /// Make the master fetch its Git remotes and reread its watched directories now
     #[command(after_help = "Example:\n  saltern files update")]
     Update,
@@ -108,7 +139,14 @@ pub struct EnvironmentOptions {
 impl FilesCommand {
     /// Returns whether the subcommand only reads, so that `--watch` may repeat it.
     pub(super) fn is_read_only(&self) -> bool {
-        !matches!(self, Self::Push(_) | Self::Update | Self::Remove { .. })
+        !matches!(
+            self,
+            Self::Push(_)
+                | Self::Update
+                | Self::Remove { .. }
+                | Self::Rollback { .. }
+                | Self::Resume { .. }
+        )
     }
 }
 
@@ -127,8 +165,8 @@ impl EnvironmentOptions {
     }
 }
 
-/// Runs a `saltern files` subcommand. Returns the exit code 1 if `update` could not read a source,
-/// and otherwise 0.
+/// Runs a `saltern files` subcommand. Returns the exit code 1 if `update` or `resume` could not
+/// read a source, and otherwise 0.
 ///
 /// Fails if a request fails, a directory cannot be pushed, the operator declines a removal, or
 /// output cannot be written.
@@ -173,6 +211,12 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
         FilesCommand::Log(which) => {
             let page = FileLogOutput(get_files_resource("log", &which.query(&[]), session).await?);
             session.screen.show(&page)?;
+        }
+        FilesCommand::Rollback { to, yes, which } => {
+            rollback::roll_back(which, to, yes, session).await?
+        }
+        FilesCommand::Resume { yes, which } => {
+            return Ok(u8::from(!rollback::resume(which, yes, session).await?));
         }
         FilesCommand::Update => {
             let is_current = update_sources(session).await?;

@@ -171,7 +171,9 @@ fn describe_minion(minion: &MinionView) -> String {
         minion.version.as_ref().map(|version| format!("version {}", style::sanitize(version))),
         minion.last_job.map(|jid| format!("last job {jid}")),
     ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    let freezes = minion.freezes.iter().map(|freeze| style::sanitize(&freeze.to_string()));
+    let freezes = freezes.map(|freeze| style::paint(WARN, &freeze));
+    freezes.chain(parts.into_iter().flatten()).collect::<Vec<_>>().join(", ")
 }
 
 /// Formats a round trip of `micros` microseconds. The longer it is, the fewer decimals it gets.
@@ -231,12 +233,12 @@ impl Printable for MinionListOutput {
         ]);
 
         for minion in &self.list.minions {
+            let presence = PresenceState::from_presence(minion.presence).as_str();
+            let presence = minion.cloned.map_or(presence, |_| "cloned");
+            let frozen = if minion.freezes.is_empty() { "" } else { ", frozen" };
             table.row([
                 minion.id.to_string(),
-                minion
-                    .cloned
-                    .map_or(PresenceState::from_presence(minion.presence).as_str(), |_| "cloned")
-                    .into(),
+                format!("{presence}{frozen}"),
                 minion.master.clone().unwrap_or_default(),
                 minion.since.map(|time| time.to_string()).unwrap_or_default(),
                 minion.round_trip_us.map(round_trip).unwrap_or_default(),
@@ -266,6 +268,9 @@ impl MinionOutput {
         }
         if let Some(cloned) = self.0.cloned {
             map.insert("cloned".into(), cloned.to_string().into());
+        }
+        if !self.0.freezes.is_empty() {
+            map.insert("freezes".into(), self.0.freezes.iter().map(ToString::to_string).collect());
         }
         if let Some(round_trip_us) =
             map.shift_remove("round_trip_us").and_then(|value| value.as_u64())

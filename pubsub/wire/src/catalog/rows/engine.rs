@@ -181,7 +181,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.apply_plan",
         parameters: parameters!(
             "plan, mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, \
-             pillar: any=None, failhard: any=None, time_limit: any=None, leftovers=False"
+             pillar: any=None, failhard: any=None, time_limit: any=None, leftovers=False, \
+             at=None"
         ),
         runner: Runner::Engine,
         flags: &[
@@ -288,7 +289,8 @@ pub(super) const ROWS: &[Entry] = &[
         name: "state.plan",
         parameters: parameters!(
             "mods: any=None, exclude: any=None, saltenv=None, pillarenv=None, pillar: any=None, \
-             failhard: any=None, time_limit: any=None, leftovers=False"
+             failhard: any=None, time_limit: any=None, leftovers=False, \
+             at=None"
         ),
         runner: Runner::Engine,
         flags: &[

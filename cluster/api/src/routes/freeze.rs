@@ -1,0 +1,134 @@
+//! Routes that freeze and unfreeze minions, and list the freezes.
+
+use super::{Api, ApiResult};
+use crate::http::{HttpError, JsonBody, Operator};
+use crate::routes::extract::{ClientRequestId, FRESH_TIMEOUT, Fresh};
+use axum::Extension;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use roaring::RoaringBitmap;
+use saltern_delivery::submit::no_match;
+use saltern_store::command::{Command, FreezeAction, FreezeCommand};
+use saltern_wire::RequestId;
+use saltern_wire::access::Denied;
+use saltern_wire::api::ApiErrorCode;
+use saltern_wire::audit::truncate_audit_text;
+use saltern_wire::freeze::{
+    FreezeRequest, FreezeView, UnfreezeRequest, UnfreezeResult, name_some, permission,
+};
+use saltern_wire::target::Target;
+use std::sync::Arc;
+
+/// An extractor for a caller that may freeze or unfreeze at least some minions. Other callers are
+/// rejected before their request body is read. The state machine checks the minions.
+pub struct MayFreeze(Operator);
+
+impl FromRequestParts<Arc<Api>> for MayFreeze {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, HttpError> {
+        let message = "this token is not allowed to freeze or unfreeze minions; ask an admin for \
+                       a token that may run state.disable on them";
+        let forbidden = || HttpError::new(ApiErrorCode::Forbidden, message);
+        let operator = parts.extensions.get::<Operator>().cloned().ok_or_else(forbidden)?;
+
+        // With no minions to check, `NoTargets` means that the call itself is allowed.
+        let grant = api.pusher(&operator).grant;
+        let is_allowed = [false, true].into_iter().any(|overrides_others| {
+            let call = permission(overrides_others);
+            let verdict = grant.may_run(&operator.name, &call, std::iter::empty());
+            matches!(verdict, Ok(()) | Err(Denied::NoTargets { .. }))
+        });
+        if is_allowed {
+            return Ok(Self(operator));
+        }
+
+        let action = "minion.freeze".into();
+        let path = parts.uri.path().to_owned();
+        api.consensus.audit_denied_request(operator.actor(), action, path, message.into()).await;
+        Err(forbidden())
+    }
+}
+
+/// Handles `GET /v1/freezes`: returns the freezes, oldest first, with those of their minions that
+/// the operator may read.
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    Extension(operator): Extension<Operator>,
+    _: Fresh,
+) -> ApiResult<Vec<FreezeView>> {
+    api.read(move |_, tables| Ok(tables.freezes(operator.readable_ordinals(tables).as_ref()))).await
+}
+
+/// Handles `POST /v1/freezes`: freezes the targeted minions, and returns all freezes that now cover
+/// them.
+///
+/// Fails if the request is invalid or not permitted, if its target matches nothing, or if the
+/// command cannot be committed.
+pub async fn freeze(
+    State(api): State<Arc<Api>>,
+    MayFreeze(operator): MayFreeze,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<FreezeRequest>,
+) -> ApiResult<Vec<FreezeView>> {
+    let request_id = request_id.bind(&api, &operator, "minion.freeze", &request)?;
+    let FreezeRequest { target, reason, duration_ms } = request;
+    let action = FreezeAction::Freeze { reason, duration_ms };
+    let minions = propose(&api, &operator, &target, action, request_id).await?;
+    Ok(api.answer(api.consensus.tables().freezes(Some(&minions))))
+}
+
+/// Handles `POST /v1/freezes/lift`: lifts freezes from the targeted minions.
+///
+/// Fails if the request is invalid or not permitted, if it would lift nothing, or if the command
+/// cannot be committed.
+pub async fn unfreeze(
+    State(api): State<Arc<Api>>,
+    MayFreeze(operator): MayFreeze,
+    request_id: ClientRequestId,
+    JsonBody(request): JsonBody<UnfreezeRequest>,
+) -> ApiResult<UnfreezeResult> {
+    let request_id = request_id.bind(&api, &operator, "minion.unfreeze", &request)?;
+    let action = FreezeAction::Unfreeze { force: request.force };
+    let minions = propose(&api, &operator, &request.target, action, request_id).await?;
+
+    let tables = api.consensus.tables();
+    let unfrozen = &minions - tables.frozen();
+    Ok(api.answer(UnfreezeResult {
+        waiting_jobs: tables.waiting_state_jobs(&unfrozen)?,
+        unfrozen: tables.sorted_names(&unfrozen),
+        remaining: tables.freezes(Some(&minions)),
+    }))
+}
+
+/// Resolves `target` against the newest tables, and commits `action` for the matching minions.
+/// Returns their ordinals.
+async fn propose(
+    api: &Api,
+    operator: &Operator,
+    target: &Target,
+    action: FreezeAction,
+    request_id: RequestId,
+) -> Result<RoaringBitmap, HttpError> {
+    api.consensus.confirm(FRESH_TIMEOUT.min(api.time_left())).await?;
+    let actor = operator.actor();
+    let (minions, unmatched) = api.jobs.resolve(Some(&actor), target).await?;
+
+    // A misspelt id must not leave the operator believing that the host is protected.
+    if !unmatched.is_empty() {
+        let message = format!(
+            "nothing was changed, because the target lists {}, which you cannot access or which \
+             is not an accepted minion; check it with `saltern minion list`",
+            name_some(&unmatched)
+        );
+        return Err(HttpError::new(ApiErrorCode::NotFound, message));
+    }
+    if minions.is_empty() {
+        return Err(no_match(Some(&actor)).into());
+    }
+
+    let target = truncate_audit_text(&target.expression);
+    let command = Command::Freeze(FreezeCommand { minions: minions.clone(), target, action });
+    api.propose(operator, command, request_id).await?.applied?;
+    Ok(minions)
+}
