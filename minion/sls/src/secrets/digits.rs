@@ -4,7 +4,6 @@
 //! run of digits is decoded at every possible alignment. Most runs are ordinary words and paths,
 //! which decode to bytes that are not valid text.
 
-use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::ops::Range;
 
 /// An encoding of bytes as digits.
@@ -24,7 +23,9 @@ impl DigitEncoding {
 
     /// Decodes each run of this encoding's digits in `text`, and calls `search` on the decoded
     /// text. Returns the byte ranges in `text` of the digits that encode the matches.
-    pub(super) fn search(self, text: &[u8], search: SearchFn<'_>) -> Vec<Range<usize>> {
+    ///
+    /// Decoded text that is shorter than `bytes_min` is not searched.
+    pub(super) fn search(self, text: &[u8], bytes_min: usize, search: SearchFn<'_>) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         if matches!(self, Self::Base64InDiff) && !text.windows(2).any(|pair| pair == b"\n+") {
             return found;
@@ -37,9 +38,9 @@ impl DigitEncoding {
             let run = || self.digit_run(text, start);
             let (count, end) =
                 run().fold((0, start + 1), |(count, _), (offset, _)| (count + 1, offset + 1));
-            if count * self.bits() >= SECRET_CHARS_MIN * 8 {
+            if count * self.bits() >= bytes_min * 8 {
                 let values: Vec<u8> = run().map(|(_, value)| value).collect();
-                let hits = self.search_digits(&values, search);
+                let hits = self.search_digits(&values, bytes_min, search);
                 if !hits.is_empty() {
                     let offsets: Vec<usize> = run().map(|(offset, _)| offset).collect();
                     found.extend(
@@ -80,7 +81,7 @@ impl DigitEncoding {
 
     /// Decodes the digits with these `values` at every alignment, and calls `search` on each
     /// stretch of valid UTF-8. Returns the matches as ranges of indices into `values`.
-    fn search_digits(self, values: &[u8], search: SearchFn<'_>) -> Vec<Range<usize>> {
+    fn search_digits(self, values: &[u8], bytes_min: usize, search: SearchFn<'_>) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();
         for skipped in 0..self.group_length() {
@@ -88,7 +89,7 @@ impl DigitEncoding {
             let mut offset = 0;
             for chunk in bytes.utf8_chunks() {
                 let text = chunk.valid().as_bytes();
-                if text.len() >= SECRET_CHARS_MIN {
+                if text.len() >= bytes_min {
                     for hit in search(text) {
                         let first = skipped + (offset + hit.start) * 8 / bits;
                         let end = skipped + ((offset + hit.end) * 8).div_ceil(bits);

@@ -4,7 +4,7 @@
 //! A secret is searched for both in full and line by line, ignoring the characters that quoting,
 //! line wrapping or a diff may insert. Its encoded forms are not listed in advance. Instead, the
 //! search decodes the text and searches again: it undoes escapes ([`escapes`]), and Base64 and hex
-//! ([`digits`]).
+//! ([`digits`]). [`StreamMasker`] applies the same search to text that arrives in pieces.
 //!
 //! A mere part of a secret is not masked. Masking parts would let a caller discover the secret by
 //! guessing one character at a time.
@@ -15,6 +15,7 @@
 
 mod digits;
 mod escapes;
+mod stream;
 
 use crate::data::{Value, ValueKind, items, join_overlapping, load, pairs};
 use aho_corasick::AhoCorasick;
@@ -25,8 +26,11 @@ use saltern_wire::Value as Json;
 use saltern_wire::limits::SECRET_CHARS_MIN;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
+use stream::PrefixFinder;
 
 pub use saltern_wire::pillar::MASK;
+pub use stream::{Piece, StreamMasker};
 
 /// The maximum number of nested encodings that are undone in the search for a secret, for example
 /// JSON within YAML within a message. Each layer multiplies the work.
@@ -57,6 +61,8 @@ struct SecretsState {
     /// The automaton that finds the hidden strings. It is built on demand, and discarded when a new
     /// string is added.
     finder: Option<AhoCorasick>,
+    /// The finder for hidden strings that a stream has begun. It lives as long as `finder`.
+    prefix_finder: Option<Arc<PrefixFinder>>,
 }
 
 impl Secrets {
@@ -82,6 +88,7 @@ impl Secrets {
             state.sequence += 1;
             if state.hidden.insert(text, state.sequence).is_none() {
                 state.finder = None;
+                state.prefix_finder = None;
             }
         }
     }
@@ -212,16 +219,9 @@ impl Secrets {
             return Vec::new();
         }
         let Some(finder) = self.finder() else { return std::iter::once(0..text.len()).collect() };
-        let mut found = search(&finder, text.as_bytes(), LAYERS_MAX);
-
-        // A lossy character encoding may have replaced or dropped the non-ASCII characters of a
-        // secret.
-        if text.contains('?') || !text.is_ascii() {
-            found.extend(search_without(&finder, text.as_bytes(), is_filler_or_lossy));
-        }
 
         join_overlapping(
-            found
+            search_all(&finder, text)
                 .into_iter()
                 .map(|hit| text.floor_char_boundary(hit.start)..text.ceil_char_boundary(hit.end))
                 .collect(),
@@ -248,11 +248,38 @@ impl Secrets {
     }
 }
 
+/// A search for secrets in a text whose encodings have been undone.
+trait Finder {
+    /// The length of the shortest match, in bytes.
+    const BYTES_MIN: usize;
+
+    /// Returns the byte ranges of the matches in `text`.
+    fn find_in(&self, text: &[u8]) -> Vec<Range<usize>>;
+}
+
+impl Finder for AhoCorasick {
+    const BYTES_MIN: usize = SECRET_CHARS_MIN;
+
+    fn find_in(&self, text: &[u8]) -> Vec<Range<usize>> {
+        self.find_overlapping_iter(text).map(|hit| hit.range()).collect()
+    }
+}
+
+/// Returns the byte ranges in `text` that `finder` matches, in any encoding.
+fn search_all(finder: &impl Finder, text: &str) -> Vec<Range<usize>> {
+    let mut found = search(finder, text.as_bytes(), LAYERS_MAX);
+
+    // A lossy character encoding may have replaced or dropped the non-ASCII characters of a secret.
+    if text.contains('?') || !text.is_ascii() {
+        found.extend(search_without(finder, text.as_bytes(), is_filler_or_lossy));
+    }
+    found
+}
+
 /// Returns the byte ranges in `text` that match a pattern of `finder`, directly or under at most
 /// `layers` nested encodings.
-fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>> {
-    let mut found: Vec<Range<usize>> =
-        finder.find_overlapping_iter(text).map(|hit| hit.range()).collect();
+fn search<F: Finder>(finder: &F, text: &[u8], layers: usize) -> Vec<Range<usize>> {
+    let mut found = finder.find_in(text);
 
     found.extend(search_without(finder, text, is_filler));
 
@@ -265,7 +292,8 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
 
     if let Some(inner_layers) = layers.checked_sub(DIGIT_LAYERS) {
         for alphabet in DigitEncoding::ALL {
-            found.extend(alphabet.search(text, &|decoded| search(finder, decoded, inner_layers)));
+            let search_decoded = |decoded: &[u8]| search(finder, decoded, inner_layers);
+            found.extend(alphabet.search(text, F::BYTES_MIN, &search_decoded));
         }
     }
 
@@ -275,22 +303,22 @@ fn search(finder: &AhoCorasick, text: &[u8], layers: usize) -> Vec<Range<usize>>
 /// Returns the byte ranges in `text` that match a pattern of `finder` when the bytes that
 /// `is_skipped` accepts are ignored.
 fn search_without(
-    finder: &AhoCorasick,
+    finder: &impl Finder,
     text: &[u8],
     is_skipped: fn(char) -> bool,
 ) -> Vec<Range<usize>> {
     let squeezed: Vec<u8> =
         text.iter().copied().filter(|byte| !is_skipped((*byte).into())).collect();
-    if !finder.is_match(&squeezed) {
+    let hits = finder.find_in(&squeezed);
+    if hits.is_empty() {
         return Vec::new();
     }
 
     // Map the matches back to offsets in the original text.
     let original_offsets: Vec<usize> =
         (0..text.len()).filter(|offset| !is_skipped(text[*offset].into())).collect();
-    finder
-        .find_overlapping_iter(&squeezed)
-        .map(|hit| original_offsets[hit.start()]..original_offsets[hit.end() - 1] + 1)
+    hits.into_iter()
+        .map(|hit| original_offsets[hit.start]..original_offsets[hit.end - 1] + 1)
         .collect()
 }
 
