@@ -20,8 +20,9 @@ use parking_lot::Mutex;
 use saltern_states::{PendingReboot, RunLocation, StateSettings};
 use saltern_wire::codec::Encoded;
 use saltern_wire::fetch::Revisions;
-use saltern_wire::io::Disk;
+use saltern_wire::io::{Clock, Disk};
 use saltern_wire::job::{Job, Outcome, OutcomeKind};
+use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::pillar::PillarVersion;
 use saltern_wire::target::Target;
 use saltern_wire::{JobId, Map, MinionId, Value};
@@ -176,6 +177,18 @@ pub trait Executor: Send + Sync + 'static {
     fn pending_reboot(&self, jid: JobId) -> Option<PendingReboot> {
         let _ = jid;
         None
+    }
+
+    /// Returns a page of a job's live output. The page is empty if there is no such output.
+    fn read_output(&self, request: OutputRequest) -> OutputPage {
+        let _ = request;
+        OutputPage::default()
+    }
+
+    /// Deletes the live output of jobs that ended a while ago. `is_running` returns whether a job
+    /// has not ended.
+    fn prune_output(&self, is_running: &dyn Fn(JobId) -> bool, clock: &dyn Clock) {
+        let _ = (is_running, clock);
     }
 
     /// Adds the results of the states that job `jid` had finished to `outcome`, which reports that

@@ -30,12 +30,14 @@ use crate::{grains, outbox};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
+use saltern_states::live::{self, Recorder};
 use saltern_states::masters::SocketMasters;
 use saltern_states::{KnownSecrets, PendingReboot, RunLocation};
 use saltern_wire::cast;
 use saltern_wire::io::Clock;
 use saltern_wire::job::{Outcome, OutcomeKind};
 use saltern_wire::limits::JOB_BYTES_MAX;
+use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::{JobId, Map, decode, encode, fault_point};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -175,6 +177,14 @@ impl Executor for SupervisedExecutor {
         PendingReboot::load(self.dir.root(), jid)
     }
 
+    fn read_output(&self, request: OutputRequest) -> OutputPage {
+        live::read_page(self.dir.root(), request)
+    }
+
+    fn prune_output(&self, is_running: &dyn Fn(JobId) -> bool, clock: &dyn Clock) {
+        live::prune(self.dir.root(), is_running, clock.wall_unix_micros() / 1_000_000);
+    }
+
     fn with_partial_results(&self, jid: JobId, outcome: Outcome) -> Outcome {
         saltern_states::with_partial_results(self.dir.root(), jid, outcome)
     }
@@ -312,8 +322,10 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         output_bytes_max: cast::saturating::<usize>(spec.output_bytes_max),
     };
 
+    let recorder = if spec.follow { Recorder::start(dir.root(), jid) } else { None };
     let masters = Arc::new(SocketMasters::new(dir.root()));
     let location = RunLocation {
+        live: recorder.as_ref().map(Recorder::output),
         masters: Some(masters),
         revisions: spec.revisions.clone(),
         pillar_version: spec.pillar_version,
@@ -328,6 +340,9 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
         _ = sigterm.recv() => {
             // The run has asked for this shutdown, and the next agent continues it.
             if PendingReboot::load(dir.root(), jid).is_some() {
+                if let Some(recorder) = recorder {
+                    recorder.finish().await;
+                }
                 return Ok(());
             }
 
@@ -354,6 +369,11 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
     }
 
     fault_point!("job.run.after");
+
+    // A reader takes the return as the sign that no more output follows.
+    if let Some(recorder) = recorder {
+        recorder.finish().await;
+    }
     write_outcome_with_retries(&dir, jid, &outcome).await?;
 
     // If this fails, the files are removed with the job's markers.

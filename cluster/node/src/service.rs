@@ -256,6 +256,10 @@ impl MeshService for MasterService {
                 Some(sessions) => Response::Dispatched(sessions.dispatch(&minions, to)),
                 None => Response::Failed("this master is still starting; try again shortly".into()),
             },
+            Request::ReadOutput { minion, request } => match self.sessions.get() {
+                Some(sessions) => Response::Output(sessions.read_output(minion, request).await),
+                None => Response::Output(None),
+            },
             Request::Files(request) => {
                 or_failed(files.handle_peer_request(from, request).await, Response::Files)
             }

@@ -16,6 +16,7 @@
 //!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)
 //!   jobs/JID.{reboot,sealed}  a state run that continues after a reboot
 //!   startup_reboot            when `startup_states` last rebooted the host
+//!   output/JID   the recent output of a followed job, with secrets masked (see `live`)
 //!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```
 //!

@@ -227,6 +227,11 @@ impl AgentCore {
                 self.handle_credit(bytes);
                 ConnectionAction::Stay
             }
+            ToMinion::ReadOutput(request) => {
+                // If the queue is full, the next ping finds that and leaves this master.
+                connection.send(ToMaster::Output(self.executor.read_output(request)));
+                ConnectionAction::Stay
+            }
             ToMinion::Reply { sequence, result, .. } => {
                 self.handle_reply(sequence, result, now);
                 ConnectionAction::Stay

@@ -525,6 +525,7 @@ impl AgentLoop {
                 message @ (ToMinion::Grant(_)
                 | ToMinion::Rekey(_)
                 | ToMinion::Offer(_)
+                | ToMinion::ReadOutput(_)
                 | ToMinion::Reply { .. }) => {
                     if takeover_reason.is_some() {
                         self.core.handle_message(connection, message, now)

@@ -5,6 +5,7 @@
 //!   run        runs one call: renders, checks and applies states, or makes a plan
 //!   assess     reports how a Salt tree would behave under Saltern, without running it
 //!   files      reads the masters' state tree, and caches it on disk
+//!   live       records the output of a followed job while it runs
 //!   masters    lets a running function send requests to the masters through the agent
 //!   policy     decides which calls go to stock Salt, and which a read-only (shadow) minion allows
 //!   secrets    remembers the secrets that this minion was given, so that results can mask them
@@ -16,6 +17,7 @@
 
 mod assess;
 pub mod files;
+pub mod live;
 pub mod masters;
 pub mod policy;
 mod run;

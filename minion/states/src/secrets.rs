@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::ops::Deref;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -122,6 +123,17 @@ impl KnownSecrets {
         let sealed =
             Sealer::new(key).seal(CONTEXT, &serde_json::to_vec(&texts)?, draw(&SystemEntropy));
         self.dir.disk().replace(&self.dir.root().join(FILE), &sealed)
+    }
+
+    /// Masks the stored secrets from now on, if their file has changed. `version` identifies the
+    /// file that the previous call has read, and is updated.
+    pub(crate) fn reload_if_changed(&self, version: &mut Option<(u64, u64, i64, i64)>) {
+        let current = std::fs::metadata(self.dir.root().join(FILE))
+            .ok()
+            .map(|file| (file.ino(), file.size(), file.mtime(), file.mtime_nsec()));
+        if std::mem::replace(version, current) != current {
+            self.hide(self.read());
+        }
     }
 
     /// Returns `outcome` with every known secret masked in its value.

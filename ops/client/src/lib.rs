@@ -185,6 +185,7 @@ fn is_final(code: ApiErrorCode) -> bool {
 }
 
 /// An API client for one operator and one cluster, which fails over between the cluster's masters.
+#[derive(Clone)]
 pub struct Client {
     servers: Vec<Server>,
     /// The index of the server that responded last. The next request tries it first.

@@ -28,6 +28,23 @@ pub enum OutputSource {
     State,
 }
 
+/// Returns the sources that the live output of a job with this `function` has. A function without
+/// any cannot be followed.
+///
+/// These are the streams that the function's return contains, so permission to read the return
+/// covers them.
+pub fn sources_of(function: &str) -> &'static [OutputSource] {
+    use OutputSource::{State, Stderr, Stdout};
+
+    match function {
+        "cmd.run" | "cmd.shell" | "cmd.run_stdout" | "cmd.exec_code" => &[Stdout],
+        "cmd.run_stderr" => &[Stderr],
+        "cmd.run_all" | "cmd.script" | "cmd.exec_code_all" => &[Stdout, Stderr],
+        _ if crate::catalog::is_in_state_module(function) => &[Stdout, Stderr, State],
+        _ => &[],
+    }
+}
+
 /// A piece of live output, with its secrets masked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputChunk {

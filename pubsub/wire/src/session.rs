@@ -9,6 +9,7 @@
 //! | `Ping` | `Pong` | Both sides drop a session that is silent for too long. |
 //! | `Role` | `Promote`, `Move` | Selects which of the minion's two sessions is the primary. |
 //! | `Call` | `Reply` | A request, and exactly one reply with the same sequence number. |
+//! | `Output` | `ReadOutput` | The master requests a page of a job's live output. |
 //! | `Want` | `Credit` | Flow control for returns that exceed the window. |
 //!
 //! The handshake establishes the identity of both sides. No message repeats that identity, so no
@@ -74,6 +75,8 @@ pub enum ToMaster {
         #[serde(with = "serde_bytes")]
         nonce: Nonce,
     },
+    /// The response to a [`ToMinion::ReadOutput`].
+    Output(crate::live::OutputPage),
 }
 
 impl Encoded for ToMaster {
@@ -363,6 +366,9 @@ pub enum ToMinion {
     /// pings are queued behind that message, so this notice serves as a sign of life instead of
     /// pongs.
     Receiving,
+    /// A request for a page of a job's live output. The minion responds with exactly one
+    /// [`ToMaster::Output`], and the master sends no further request before that.
+    ReadOutput(crate::live::OutputRequest),
 }
 
 impl Encoded for ToMinion {

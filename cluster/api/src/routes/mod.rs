@@ -48,6 +48,7 @@ pub mod mine;
 pub mod minion;
 pub mod moves;
 mod openapi;
+mod output;
 pub mod pillar;
 pub mod snapshot;
 mod table;
@@ -162,6 +163,8 @@ pub struct Api {
     pub(crate) reports: DrillReports,
     /// The recent history of where minions were connected, for the web UI.
     pub(crate) history: History,
+    /// The metrics of the streams of live output.
+    output: output::OutputMetrics,
     /// The authenticator that identifies callers.
     authenticator: Authenticator,
     /// The slots for event streams, shared fairly among clients.
@@ -221,6 +224,7 @@ impl Api {
                 .with_rate_limits(Arc::clone(&node.io.clock)),
             reports: DrillReports::in_dir(Arc::clone(&node.io.disk), node.data_dir()),
             history: History::default(),
+            output: output::OutputMetrics::default(),
             streams: FairBudget::new(STREAMS_MAX),
             reads: FairSemaphore::new(READS_MAX, READS_WAITING_MAX),
             probes: Semaphore::new(PROBES_MAX),

@@ -3,7 +3,8 @@
 use super::openapi::Route;
 use super::{
     audit, changes, cluster, config, drill, drill_reports, enrolment, event, files, forecast,
-    freeze, history, job, job_control, key, member, mine, minion, moves, pillar, snapshot, token,
+    freeze, history, job, job_control, key, member, mine, minion, moves, output, pillar, snapshot,
+    token,
 };
 use axum::Json;
 use saltern_wire::Value;
@@ -46,6 +47,9 @@ pub(super) fn routes() -> Vec<Route> {
             .header(TRACE_HEADER, "A W3C trace context to associate with the job."),
         Route::get("/v1/jobs/{jid}", job::show, "Get a job with its returns").role(Viewer),
         Route::get("/v1/jobs/{jid}/events", job::events, "Stream a job's returns as they arrive")
+            .role(Viewer)
+            .streams("text/event-stream"),
+        Route::get("/v1/jobs/{jid}/output", output::stream, "Stream a job's output while it runs")
             .role(Viewer)
             .streams("text/event-stream"),
         Route::get(

@@ -12,6 +12,7 @@ use saltern_wire::api::{ApiError, JoinGrant, Joiner};
 use saltern_wire::codec::{Encoded, encode};
 use saltern_wire::crypto::threshold::{DealerCommitment, PartialSignature, Sharing};
 use saltern_wire::crypto::{Identity, PublicKey, Signature, SignatureError, Signed};
+use saltern_wire::live::{OutputPage, OutputRequest};
 use saltern_wire::master::MasterList;
 use saltern_wire::profile::Profile;
 use saltern_wire::{LogIndex, LogicalTime, MasterId, Ordinal};
@@ -34,6 +35,8 @@ pub enum Channel {
     /// Bulk proposals, such as job returns. Their own connection keeps them from delaying urgent
     /// commands such as a key revocation.
     Bulk = 5,
+    /// The live output of jobs. Its own connection keeps it from delaying anything else.
+    Output = 6,
 }
 
 impl Channel {
@@ -52,6 +55,7 @@ impl Channel {
             [HELLO_VERSION, 3] => Some(Self::Snapshot),
             [HELLO_VERSION, 4] => Some(Self::Work),
             [HELLO_VERSION, 5] => Some(Self::Bulk),
+            [HELLO_VERSION, 6] => Some(Self::Output),
             _ => None,
         }
     }
@@ -174,6 +178,14 @@ pub enum Request {
         minions: Vec<Ordinal>,
         /// The master to move to, or `None` to let each minion choose.
         to: Option<MasterId>,
+    },
+    /// Requests a page of live output from one of the peer's minions. The response is
+    /// [`Response::Output`].
+    ReadOutput {
+        /// The ordinal of the minion.
+        minion: Ordinal,
+        /// The job, and the offset in its output.
+        request: OutputRequest,
     },
 }
 
@@ -348,6 +360,8 @@ pub enum Response {
     /// The outcome of asking minions to move to another master, for each minion's ordinal (numeric
     /// id).
     Dispatched(Vec<(Ordinal, DispatchOutcome)>),
+    /// A page of live output, or `None` if the minion cannot send one now.
+    Output(Option<OutputPage>),
     /// The response to a request about git revisions of files or pillar.
     Files(crate::mesh::files::FilesReply),
     /// A digest of the settings with which the responding master renders pillar.

@@ -11,6 +11,7 @@
 //!                           Snapshot
 //!                           Work       proposals, presence and probes
 //!                           Bulk       proposals that carry data from minions
+//!                           Output     live output of jobs
 //! ```
 //!
 //! Each channel has its own connection. So a snapshot or a burst of proposals never delays a

@@ -212,7 +212,13 @@ async fn serve_link(
         // A former member may only retry its rejoin, not replicate.
         Some(Channel::Replicate) if !service.admits(from) => {}
         Some(Channel::Replicate) => service.replicate(from, link).await,
-        Some(channel @ (Channel::Control | Channel::Snapshot | Channel::Work | Channel::Bulk)) => {
+        Some(
+            channel @ (Channel::Control
+            | Channel::Snapshot
+            | Channel::Work
+            | Channel::Bulk
+            | Channel::Output),
+        ) => {
             let work_runtime = offload.as_ref().map(|offload| offload.runtime.clone());
             let serving = serve_requests(from, link, Arc::clone(&service), work_runtime);
             match offload.filter(|_| channel != Channel::Control) {

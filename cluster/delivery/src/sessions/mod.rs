@@ -16,6 +16,7 @@
 //! - [`standby`] sessions wait until their minion's primary master fails. [`promote`] then notifies
 //!   the minions, and [`moves`] counts those that switch to this master.
 //! - [`dispatch`] moves minions to another master at an operator's request.
+//! - [`output`] reads the live output of jobs from minions.
 //! - [`roster`] holds all sessions, [`key_status`] looks up keys in the tables, [`calls`] handles
 //!   requests, and [`limits`] sets the rate limits.
 //!
@@ -44,6 +45,7 @@ pub mod limits;
 mod mine;
 pub mod moves;
 pub mod outbound;
+pub mod output;
 mod pace;
 pub mod promote;
 mod queue;
@@ -220,6 +222,8 @@ pub struct SessionsState {
     startups: states::StartupJobs,
     /// The sessions that were recently told to move to another master at an operator's request.
     dispatched: Mutex<dispatch::RecentMoveRequests>,
+    /// The requests for the live output of jobs.
+    output: output::OutputReads,
     /// The number of sessions that this master can hold: the ZMTP proxy's connection limit or
     /// [`SESSIONS_MAX`], whichever is lower.
     capacity: u64,
@@ -306,6 +310,7 @@ impl Sessions {
             prover,
             startups: states::StartupJobs::default(),
             dispatched: Mutex::default(),
+            output: output::OutputReads::default(),
             capacity: connections_max.min(SESSIONS_MAX),
         });
 
@@ -762,6 +767,7 @@ async fn open_session(
             | ToMaster::Role(_)
             | ToMaster::Report(_)
             | ToMaster::Enrol(_)
+            | ToMaster::Output(_)
             | ToMaster::AskNewest { .. },
         )) => Err(OpenError::NotAttached { peer }),
         Ok(Err(saltern_pubsub::channel::SessionError::Transport(TransportError::Closed {

@@ -62,6 +62,7 @@ impl Outbound {
             | ToMinion::Keepalive(_)
             | ToMinion::Pong { .. }
             | ToMinion::Receiving
+            | ToMinion::ReadOutput(_)
             | ToMinion::Credit { .. }
             | ToMinion::Promote { .. }
             | ToMinion::OtherAgent { .. }

@@ -42,9 +42,11 @@ use saltern_pubsub::channel::Received;
 use saltern_pubsub::serve::{ServedReceiver, ServedSession};
 use saltern_store::command::{Command, KeyCommand};
 use saltern_wire::agent::AgentReport;
+use saltern_wire::cast;
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::fetch::FileRequest;
 use saltern_wire::freshness::Nonce;
+use saltern_wire::live::PAGE_BYTES_MAX;
 use saltern_wire::session::{
     Attach, Call, CallError, CallResponse, FanoutGrant, KeyStatus, MoveReason, SessionRole,
     ToMaster, ToMinion,
@@ -181,6 +183,7 @@ pub(crate) async fn run(
     }
 
     // Unregister the session and release its resources.
+    shared.output.close(id);
     match shared.roster.remove(&context.public_key, id) {
         Some(session) => shared.release(&session),
         // The session was evicted or replaced during its admission. Its minion may have been
@@ -364,6 +367,10 @@ impl Reader<'_> {
             | ToMaster::Want { .. }
             | ToMaster::Role(_) => 1,
             ToMaster::AskNewest { .. } | ToMaster::Report(_) | ToMaster::Enrol(_) => PROOF_COST,
+            // A valid page costs one unit, so live output never makes the session pause.
+            ToMaster::Output(page) => {
+                cast::saturating::<u32>(page.weight() / PAGE_BYTES_MAX).max(1)
+            }
             ToMaster::Call { call: call @ Call::MineGet { .. }, .. } => {
                 cost_of(call).saturating_add(cost_of_target(self.shared))
             }
@@ -593,6 +600,7 @@ impl Reader<'_> {
             ToMaster::Want { bytes } => {
                 self.return_window.request_credit(bytes, &self.context.send_queue)
             }
+            ToMaster::Output(page) => self.shared.output.handle_page(self.context.id, page),
             // The minion makes this its primary session, or a standby for failover.
             ToMaster::Role(role) => self.handle_role(role),
             // The minion asks for a signed proof of which master list is the newest.

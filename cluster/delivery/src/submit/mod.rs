@@ -517,6 +517,13 @@ pub fn check(submit: &SubmitJobRequest, user: &str) -> Result<(), ApiError> {
         ));
     }
 
+    if submit.follow && saltern_wire::live::sources_of(function).is_empty() {
+        return refuse(format!(
+            "{function} has no live output; remove --follow, which works for state runs and for \
+             functions such as cmd.run that return a command's output"
+        ));
+    }
+
     if user.is_empty() || user.len() > NAME_BYTES_MAX {
         return refuse(format!(
             "invalid user name for the job: its length is {}, but must be 1 to {NAME_BYTES_MAX} \
@@ -676,6 +683,11 @@ mod tests {
                 .expect_err("the time to live is out of range");
             assert!(failure.message.contains(&ttl_ms.to_string()), "{failure:?}");
         }
+
+        let followed = |function: &str| SubmitJobRequest { follow: true, ..submit(function, None) };
+        assert_eq!(check(&followed("cmd.run"), "root"), Ok(()));
+        let failure = check(&followed("pkg.install"), "root").expect_err("it shows nothing");
+        assert!(failure.message.contains("pkg.install has no live output"), "{failure:?}");
 
         assert!(check(&submit("test.ping", None), "").is_err());
         let both = check(

@@ -99,6 +99,7 @@ mod tests {
         "GET /v1/jobs/{jid}",
         "GET /v1/jobs/{jid}/events",
         "GET /v1/jobs/{jid}/history",
+        "GET /v1/jobs/{jid}/output",
         "POST /v1/jobs/{jid}/pause",
         "POST /v1/jobs/{jid}/resume",
         "POST /v1/jobs/{jid}/kill",

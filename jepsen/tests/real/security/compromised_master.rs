@@ -175,6 +175,13 @@ impl Thief {
             },
             Request::Files(FilesRequest { tree: TreeKind::Pillar, call: FilesCall::Inventory }),
             Request::PillarSettings,
+            Request::ReadOutput {
+                minion: Ordinal(1),
+                request: saltern_wire::live::OutputRequest {
+                    jid: saltern_wire::JobId::mint(LogicalTime::ZERO, 0),
+                    offset: 0,
+                },
+            },
             Request::Dispatch { minions: vec![Ordinal(1)], to: Some(*master) },
             Request::HandOver { to: Some(leader) },
         ];
@@ -236,6 +243,7 @@ fn kind(request: &Request) -> &'static str {
         Request::Files(_) => "Files",
         Request::PillarSettings => "PillarSettings",
         Request::Dispatch { .. } => "Dispatch",
+        Request::ReadOutput { .. } => "ReadOutput",
     }
 }
 

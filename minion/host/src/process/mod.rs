@@ -4,21 +4,25 @@
 //! as they do under Salt. If a program times out or its future is dropped, its entire process group
 //! is killed.
 
+mod live;
 mod login;
 mod output;
 mod paths;
 mod program;
 
+pub use live::{CurrentLiveTarget, LiveEntry, LiveQueue, LiveTarget};
 pub use login::{PATH, is_variable_name};
+pub use output::OutputBuffer;
 pub use paths::{Access, PathUse};
 pub use program::{Program, ProgramOutput};
 
 use crate::job_processes::{self, JOB_VARIABLE};
 use crate::{Context, FunctionError};
+use live::LiveStream;
 use login::Login;
-use output::OutputBuffer;
 use paths::CheckedPaths;
 use rustix::process::{Pid, Signal, kill_process_group};
+use saltern_wire::live::OutputSource;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
@@ -129,11 +133,11 @@ async fn execute(
     let stdin = child.stdin.take();
     let mut timed_out = None;
     let status = {
+        let live = [OutputSource::Stdout, OutputSource::Stderr]
+            .map(|source| program.live.as_ref()?.open(source));
+        let streams = readers.into_iter().zip(outputs.iter_mut()).zip(live);
         let reading = futures::future::join_all(
-            readers
-                .into_iter()
-                .zip(outputs.iter_mut())
-                .map(|(reader, output)| drain(reader, output)),
+            streams.map(|((reader, output), live)| drain(reader, output, live)),
         );
 
         let work = async {
@@ -216,13 +220,23 @@ fn output_text(program: &Program, output: OutputBuffer) -> String {
     text
 }
 
-/// Reads `reader` into `output` until the end of the stream. A read error counts as the end.
-async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut OutputBuffer) {
+/// Reads `reader` into `output`, and into `live` if given, until the end of the stream. A read
+/// error counts as the end.
+async fn drain(
+    mut reader: impl AsyncRead + Unpin,
+    output: &mut OutputBuffer,
+    mut live: Option<LiveStream>,
+) {
     let mut buffer = vec![0; 16 * 1024];
     loop {
         match reader.read(&mut buffer).await {
             Ok(0) | Err(_) => return,
-            Ok(len) => output.feed(&buffer[..len]),
+            Ok(len) => {
+                output.feed(&buffer[..len]);
+                if let Some(live) = &mut live {
+                    live.feed(&buffer[..len]);
+                }
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// A buffer that retains the first `limit / 2` and the last `limit / 2` bytes of a stream. Writing
 /// never fails and never grows it beyond the limit.
 #[derive(Debug)]
-pub(crate) struct OutputBuffer {
+pub struct OutputBuffer {
     /// The capacity of each of `head` and `tail`, in bytes.
     half: usize,
     head: Vec<u8>,
@@ -38,6 +38,17 @@ impl OutputBuffer {
         self.dropped += overflow as u64;
         self.tail.drain(..overflow);
         self.tail.extend(rest);
+    }
+
+    /// Returns the number of bytes that the buffer holds.
+    pub(crate) fn retained(&self) -> usize {
+        self.head.len() + self.tail.len()
+    }
+
+    /// Returns the first bytes, the number of bytes that were dropped after them, and the last
+    /// bytes.
+    pub fn into_parts(self) -> (Vec<u8>, u64, Vec<u8>) {
+        (self.head, self.dropped, self.tail.into())
     }
 
     /// Returns the retained text, decoded from `encoding` or else from UTF-8. A notice marks where

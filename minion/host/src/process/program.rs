@@ -1,5 +1,6 @@
 //! The description of a program to run, and the output of a program that has finished.
 
+use super::live::LiveTarget;
 use super::paths::{Access, PathUse};
 use crate::FunctionError;
 use crate::python::Encoding;
@@ -53,6 +54,8 @@ pub struct Program {
     pub output_encoding: Option<Encoding>,
     /// The maximum number of bytes retained from each output stream.
     pub output_bytes_max: usize,
+    /// The live output to which the program's output is copied, if any.
+    pub live: Option<LiveTarget>,
     /// The paths that the program uses. Before it starts, they are checked for links by which
     /// another user could redirect them.
     pub paths: Vec<PathUse>,

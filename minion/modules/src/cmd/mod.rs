@@ -9,7 +9,7 @@ mod states;
 pub(super) use states::STATES;
 
 use crate::limit::{Limit, Query, other_template_engine, source_in_object_store};
-use crate::process::{self, Program, ProgramOutput};
+use crate::process::{self, CurrentLiveTarget, Program, ProgramOutput};
 use crate::python::Encoding;
 use crate::{
     Access, Args, ArgumentError, Function, FunctionError, FunctionOutput, FunctionResult, Host,
@@ -239,7 +239,13 @@ fn run_with_success_rules(
 ) -> Result<ProgramOutput, FunctionError> {
     let is_hidden = args.flag("hide_output", false)?;
     let uses_terminal = args.flag("use_vt", false)?;
-    let program = if uses_terminal { in_terminal(program) } else { program };
+    let mut program = if uses_terminal { in_terminal(program) } else { program };
+
+    // Live output is read as UTF-8, so it would not recognise a secret in another encoding.
+    let is_utf8 = matches!(program.output_encoding, None | Some(Encoding::Utf8 { .. }));
+    if is_utf8 && !is_hidden && !is_quiet(args) {
+        program.live = host.run_data::<CurrentLiveTarget>().0.borrow().clone();
+    }
 
     let mut finished = host.change(|| host.block_on(process::run(&host.context, &program)))?;
     if uses_terminal {
@@ -257,6 +263,12 @@ fn run_with_success_rules(
         finished.stderr.clear();
     }
     Ok(finished)
+}
+
+/// Returns whether the argument `output_loglevel` forbids logging the command's output.
+fn is_quiet(args: &Args) -> bool {
+    let level = args.get("output_loglevel").and_then(Value::as_str);
+    level.is_some_and(|level| level.eq_ignore_ascii_case("quiet"))
 }
 
 /// Starts `program` in the background, and returns a result in the format of `cmd.run_all`.
@@ -314,8 +326,7 @@ fn run(host: &HostMut, args: &Args) -> FunctionResult {
     let returned = select("stdout", run_all(host, &args))?;
 
     // Salt raises the error where it logs the failure, so it raises none for a quiet command.
-    let is_quiet = args.text("output_loglevel")?.is_some_and(|level| level == "quiet");
-    if returned.retcode != 0 && args.flag("raise_err", false)? && !is_quiet {
+    if returned.retcode != 0 && args.flag("raise_err", false)? && !is_quiet(&args) {
         return Err(FunctionError::Failed(crate::python::text(&returned.value)));
     }
     Ok(returned)

@@ -25,7 +25,12 @@ impl DigitEncoding {
     /// text. Returns the byte ranges in `text` of the digits that encode the matches.
     ///
     /// Decoded text that is shorter than `bytes_min` is not searched.
-    pub(super) fn search(self, text: &[u8], bytes_min: usize, search: SearchFn<'_>) -> Vec<Range<usize>> {
+    pub(super) fn search(
+        self,
+        text: &[u8],
+        bytes_min: usize,
+        search: SearchFn<'_>,
+    ) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         if matches!(self, Self::Base64InDiff) && !text.windows(2).any(|pair| pair == b"\n+") {
             return found;
@@ -81,7 +86,12 @@ impl DigitEncoding {
 
     /// Decodes the digits with these `values` at every alignment, and calls `search` on each
     /// stretch of valid UTF-8. Returns the matches as ranges of indices into `values`.
-    fn search_digits(self, values: &[u8], bytes_min: usize, search: SearchFn<'_>) -> Vec<Range<usize>> {
+    fn search_digits(
+        self,
+        values: &[u8],
+        bytes_min: usize,
+        search: SearchFn<'_>,
+    ) -> Vec<Range<usize>> {
         let bits = self.bits();
         let mut found = Vec::new();
         for skipped in 0..self.group_length() {

@@ -300,7 +300,12 @@ mod tests {
     }
 
     /// Writes `bytes` in writes of the given `sizes`, with a long pause after each.
-    fn write(masker: &mut StreamMasker, secrets: &Secrets, bytes: &[u8], sizes: &[usize]) -> String {
+    fn write(
+        masker: &mut StreamMasker,
+        secrets: &Secrets,
+        bytes: &[u8],
+        sizes: &[usize],
+    ) -> String {
         let mut shown = String::new();
         let mut rest = bytes;
         for size in sizes.iter().cycle() {

@@ -5,6 +5,7 @@ use super::aggregate::Aggregate;
 use super::condition;
 use super::engine::{Engine, MissingFunctions, TemplateCommands};
 use super::functions::{MASK, mask};
+use super::live::sources_of_state;
 use super::lock::RunLock;
 use super::parallel::{POLL_INTERVAL, ParallelStates};
 use super::partial;
@@ -60,6 +61,7 @@ impl Engine {
         let started_at = self.restore_saved_run(&mut run, observer).unwrap_or(started_at);
         let mut last_progress = String::new();
         let mut saved = 0;
+        let mut shown = run.finished().len();
         let mut cleared = 0;
         let mut aggregate = Aggregate::default();
         let mut parallel = ParallelStates::default();
@@ -69,6 +71,8 @@ impl Engine {
 
             self.clear_owed_reactions(&run.finished()[cleared..]);
             cleared = run.finished().len();
+            self.show_finished(&run.finished()[shown..]);
+            shown = run.finished().len();
 
             // The run may be killed while it waits for a parallel state, too.
             if !test && (next.is_some() || !parallel.is_empty()) {
@@ -101,6 +105,7 @@ impl Engine {
 
             if let Some(progress) = progress.filter(|progress| *progress != last_progress) {
                 tracing::info!("Running {progress}");
+                self.show_started(&progress);
                 lock.inspect(|lock| lock.set_progress(&progress));
                 last_progress = progress;
             }
@@ -167,6 +172,7 @@ impl Engine {
         }
 
         drop(parallel);
+        self.show_finished(&run.finished()[shown..]);
         if let Some(reason) = self.reason_to_end() {
             run.abandon(clock.monotonic().saturating_sub(started), &reason);
         }
@@ -370,10 +376,10 @@ impl Engine {
 
         self.run_context.begin_state(&state);
         self.host.set_login(runas, umask);
-        let report = match changed {
+        let report = self.showing(sources_of_state(&state), || match changed {
             Some(_) => function.run_watch(&self.host, &arguments, test),
             None => Some(function.run(&self.host, &arguments, test)),
-        };
+        });
         self.host.set_login(None, None);
 
         let mut report = report.ok_or_else(cannot_react)?;

@@ -8,6 +8,7 @@ use super::prefetch::TrialRendering;
 use super::push;
 use super::roots::LocalRoots;
 use crate::files::RemoteFiles;
+use crate::live::LiveOutput;
 use crate::masters::Masters;
 use crate::secrets::KnownSecrets;
 use crate::settings::StateSettings;
@@ -15,6 +16,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use saltern_modules::host::BinarySource;
 use saltern_modules::limit::{Layer, Unsupported};
+use saltern_modules::process::CurrentLiveTarget;
 use saltern_modules::{
     self as modules, Context, FunctionError, FunctionResult, HostMut, Invocation, Template,
     TreeEntry,
@@ -57,6 +59,8 @@ pub struct RunLocation {
     pub revisions: Option<Revisions>,
     /// The version of the pillar that the job names. `None` if there is no job or no pillar.
     pub pillar_version: Option<PillarVersion>,
+    /// The live output of the job, if it is followed.
+    pub live: Option<LiveOutput>,
     /// The jobs that must end before this one runs states. If it is set, `queue` defaults to true.
     pub runs_after: Option<Vec<saltern_wire::JobId>>,
 }
@@ -70,6 +74,7 @@ impl RunLocation {
             masters: None,
             revisions: None,
             pillar_version: None,
+            live: None,
             runs_after: None,
         }
     }
@@ -687,7 +692,11 @@ impl saltern_sls::Host for TemplateHost {
 
         let returned = match RunContext::call_custom_function(&call) {
             Some(result) => result?,
-            None => modules::call(&host, &call).map_err(saltern_sls::Error::other)?,
+            // The output of a template's command is not in the return, so it is not shown live.
+            None => host
+                .run_data::<CurrentLiveTarget>()
+                .with(None, || modules::call(&host, &call))
+                .map_err(saltern_sls::Error::other)?,
         };
         Ok(returned.value)
     }

@@ -77,7 +77,8 @@ impl Engine {
             if entry.is_some_and(|entry| entry.has_parameter("saltenv")) {
                 call.keywords.insert("__env__".into(), self.run_context.environment().into());
             }
-            return modules::call_directly(&self.host, &call);
+            let sources = saltern_wire::live::sources_of(&call.function);
+            return self.showing(sources, || modules::call_directly(&self.host, &call));
         };
 
         let args = Args::bind(entry.parameters, &call.arguments, &call.keywords)?;

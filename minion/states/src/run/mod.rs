@@ -28,6 +28,7 @@ mod freeze;
 mod functions;
 mod grains;
 mod limits;
+mod live;
 mod lock;
 mod owed;
 mod parallel;

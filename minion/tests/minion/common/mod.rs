@@ -632,7 +632,7 @@ async fn serve_session(
                     }
                     state.fanout_error = report.fanout_error;
                 }
-                Ok(ToMaster::Enrol(_)) => {}
+                Ok(ToMaster::Enrol(_) | ToMaster::Output(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
                     // Prove with the CA's signature that this master's list is the newest.
                     let current = context.master_list.borrow().decode_unverified().expect("whole");

@@ -49,6 +49,15 @@ pub enum JobCommand {
         /// The job id, as shown by `saltern job list`
         jid: JobId,
     },
+    /// Show the output of a job that was started with --follow, while it runs
+    ///
+    /// The command begins with the output that the minions still have, and exits when the job has
+    /// ended. Its exit code does not depend on the job's result.
+    #[command(after_help = "Example:\n  saltern job follow 20261123000630290107")]
+    Follow {
+        /// The job id, as shown by `saltern job list`
+        jid: JobId,
+    },
     /// Explain why a job failed on some minions, or why they have not returned
     ///
     /// The command lists each failed minion with its return code and the reason, such as the states
@@ -106,6 +115,7 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
             session.screen.show(&JobDetailsPage(view))?;
             Ok(0)
         }
+        JobCommand::Follow { jid } => super::live::run(jid, session).await,
         JobCommand::Why { jid, minion } => explain(jid, minion, session).await,
         JobCommand::Kill { jid } => {
             let answer = session.client.post(&format!("/v1/jobs/{jid}/kill"), &json!({})).await?;

@@ -33,6 +33,7 @@ mod global;
 mod history;
 pub(crate) mod job;
 mod key;
+mod live;
 pub(crate) mod lookup;
 pub mod manual;
 pub(crate) mod migration;

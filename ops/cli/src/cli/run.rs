@@ -11,7 +11,7 @@ use super::duration::parse as parse_duration;
 use super::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use super::tally::{Tally, TallyUpdate};
 use super::target::TargetOptions;
-use super::{CliError, EXIT_NO_MATCH, Session, batch, lookup};
+use super::{CliError, EXIT_NO_MATCH, Session, batch, live, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, ndjson, nested};
@@ -39,6 +39,7 @@ Examples:
   saltern run -L web-a,web-b cmd.run 'systemctl restart nginx' timeout=30
   saltern run -C 'G@os:Debian and not db-*' status.uptime -o table
   saltern run 'laptop-*' --queue 7d cmd.run 'apt-get -y upgrade'
+  saltern run --follow web-a state.apply
   saltern run 'web-*' -b 10% --failhard cmd.run 'systemctl restart nginx'
 
 Exit codes:
@@ -95,6 +96,11 @@ pub struct RunArguments {
     /// Print all returns together at the end
     #[arg(short, long = "static")]
     at_end: bool,
+    /// Show the output of commands, and the states that start and finish, on stderr while the job
+    /// runs. The returns are printed at the end. With --async, `saltern job follow` shows the
+    /// output
+    #[arg(short, long)]
+    follow: bool,
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
@@ -141,7 +147,7 @@ impl RunArguments {
                 minions_min: 0,
             }),
             subset: self.subset,
-            follow: false,
+            follow: self.follow,
         })
     }
 }
@@ -162,7 +168,7 @@ enum WaitEnd {
 /// some did not return.
 ///
 /// Fails if the target is invalid, a request fails, or output cannot be written.
-pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
+pub async fn run(mut arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
     if arguments.states != Highstate::default() && session.screen.format() != Format::Nested {
         return Err(CliError::Usage(
             "options such as --state-output apply only to the nested format; remove them, or \
@@ -170,6 +176,9 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
                 .into(),
         ));
     }
+
+    // Returns would be lost among the live output.
+    arguments.at_end |= arguments.follow;
 
     let submit = arguments.to_request()?;
     session.client.set_deadline(Duration::from_secs(arguments.timeout));
@@ -222,7 +231,16 @@ async fn wait_and_report(
 
     // The tally records which minions have returned, and with what.
     let mut tally = Tally::new(arguments.function.clone(), submitted);
-    let end = follow_job(arguments, &mut tally, session).await?;
+    let end = if arguments.follow {
+        let jid = tally.jid;
+        let client = session.client.clone();
+        let screen = session.screen.for_messages();
+        let wait = follow_job(arguments, &mut tally, session);
+        let is_settled = |end: &Result<WaitEnd, CliError>| matches!(end, Ok(WaitEnd::Settled));
+        live::print_during(jid, client, screen, wait, is_settled).await?
+    } else {
+        follow_job(arguments, &mut tally, session).await?
+    };
     if let WaitEnd::Interrupted(code) = end {
         session.screen.note(&format!(
             "\nThis job's jid is {}.\n{}",
@@ -248,7 +266,7 @@ async fn follow_job(
     session: &mut Session,
 ) -> Result<WaitEnd, CliError> {
     let mut follow = JobFollower::new(tally, Duration::from_secs(arguments.timeout));
-    if catalog::is_in_state_module(&arguments.function) {
+    if catalog::is_in_state_module(&arguments.function) && !arguments.follow {
         follow.show_progress();
     }
 

@@ -57,6 +57,11 @@ impl Screen {
         Self { out, err, color_out, color_err, format, stamp: None }
     }
 
+    /// Returns a second screen that writes messages to the process's stderr and discards data.
+    pub fn for_messages(&self) -> Self {
+        Self::new(Box::new(io::sink()), Box::new(io::stderr()), self.format, false, self.color_err)
+    }
+
     /// Wraps all later JSON and YAML documents in `stamp`, an object that describes how fresh the
     /// data is. The document becomes that object's `value` field.
     pub fn set_freshness_stamp(&mut self, stamp: Value) {

@@ -10,6 +10,7 @@ mod backup;
 mod files;
 mod freezes;
 mod moves;
+mod output;
 mod pressure;
 mod regions;
 mod traffic;
@@ -117,6 +118,7 @@ impl Metrics {
         );
 
         moves::register(&mut registry, api);
+        output::register(&mut registry, api);
         traffic::register(&mut registry, api);
         register_process(&mut registry);
 

@@ -10,6 +10,7 @@ mod hostile;
 mod jobs;
 mod keys;
 mod liveness;
+mod output;
 mod standby;
 mod storm;
 mod targets;
