@@ -36,6 +36,7 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-consensus", "cluster/consensus", 3),
     ("saltern-minion", "minion", 5),
     ("saltern-client", "ops/client", 3),
+    ("saltern-salt-cli", "ops/salt-cli", 2),
     ("saltern-fileserver", "cluster/fileserver", 4),
     ("saltern-pillar", "cluster/pillar", 5),
     ("saltern-delivery", "cluster/delivery", 6),

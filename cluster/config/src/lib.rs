@@ -146,6 +146,38 @@ impl Config {
         Self::from_keys(MasterKeys::merge(configured, from_flags), hostname)
     }
 
+    /// Loads the configuration as [`Self::load`] does, but continues after a problem. Returns the
+    /// configuration that the valid keys give, if they give one, and all problems.
+    pub fn check(
+        flags: &Flags,
+        environment: impl IntoIterator<Item = (String, String)>,
+        hostname: &str,
+    ) -> (Option<Self>, Vec<ConfigError>) {
+        let (mut keys, mut errors) =
+            match saltern_config_loader::list_files::<MasterKeys>(flags.config.as_deref()) {
+                Ok(paths) => saltern_config_loader::read_valid_keys(&paths),
+                Err(error) => (MasterKeys::default(), vec![error]),
+            };
+
+        let variables = saltern_config_loader::read_environment(environment);
+        for layer in [variables, read_flags(&flags.given())] {
+            match layer {
+                Ok(later) => keys = MasterKeys::merge(keys, later),
+                Err(error) => errors.push(error),
+            }
+        }
+
+        let mut problems: Vec<ConfigError> = errors.into_iter().map(Into::into).collect();
+        let contradictions = resolve::contradictions(&keys, hostname);
+        if !contradictions.is_empty() {
+            problems.extend(contradictions);
+            return (None, problems);
+        }
+
+        let config = Self::from_keys(keys, hostname).map_err(|error| problems.push(error)).ok();
+        (config, problems)
+    }
+
     /// Builds the configuration from `keys`, with defaults for the keys that are not set.
     ///
     /// Fails if keys contradict each other, or if a default needs `hostname` and it is unsuitable.

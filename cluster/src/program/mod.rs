@@ -1,11 +1,12 @@
 //! The subcommands of `saltern-master` and their exit codes: `init`, `join`, `run`, `drain`,
-//! `undrain`, `rejoin`, `restore`, `recover`, `root-key` and `check`.
+//! `undrain`, `rejoin`, `restore`, `recover`, `root-key`, `check` and `check-config`.
 //!
 //! A command that fails prints one line to stderr. The exit codes follow sysexits.h, and
 //! [`EXIT_CODES`] lists them.
 
 mod capacity;
 mod check;
+mod check_config;
 mod dir_lock;
 mod drain;
 mod enrolled;
@@ -174,6 +175,14 @@ enum MasterCommand {
         #[arg(long, short = 'o', value_enum, default_value = "table")]
         output: check::Format,
     },
+    /// Report everything that would keep this master from starting, without changing anything
+    #[command(
+        after_help = "Checks the configuration, the data directory's identity, the addresses and \
+                      the system's limits. The master may be running. Exits with 78 if there is a \
+                      problem.\n\n\
+                      Example:\n  saltern-master check-config && systemctl restart saltern-master"
+    )]
+    CheckConfig,
 }
 
 impl MasterCommand {
@@ -222,6 +231,11 @@ enum MasterCliError {
     Start(#[from] StartError),
     #[error(transparent)]
     Listen(#[from] saltern_api::http::ListenError),
+    #[error(
+        "cannot listen on {address}: {source}; change `{key}`, or stop the process that uses the \
+         address"
+    )]
+    Bind { key: &'static str, address: String, source: std::io::Error },
     #[error("cannot set up this master's certificates: {0}")]
     Pki(#[from] pki::PkiError),
     #[error("cannot check the data directory: {0}")]
@@ -285,6 +299,7 @@ impl MasterCliError {
             | Self::Credentials(_)
             | Self::Start(_)
             | Self::Listen(_)
+            | Self::Bind { .. }
             | Self::File { .. } => 78,
             Self::Mismatch(_) | Self::Newer(_) | Self::Needs(_) => 78,
             Self::Quarantined { .. } => EXIT_CORRUPT,
@@ -344,6 +359,10 @@ async fn run_as_owner(
     }
 
     let uname = rustix::system::uname();
+    if matches!(arguments.command, MasterCommand::CheckConfig) {
+        return check_config::run(&arguments.flags, &uname.nodename().to_string_lossy());
+    }
+
     let config =
         Config::load(&arguments.flags, std::env::vars(), &uname.nodename().to_string_lossy())?;
     let owner_error =
@@ -404,6 +423,7 @@ fn open_inputs(command: &MasterCommand, config: &Config) -> Result<CommandInputs
         | MasterCommand::Drain { .. }
         | MasterCommand::Undrain
         | MasterCommand::Thaw { .. }
+        | MasterCommand::CheckConfig
         | MasterCommand::Check { .. } => None,
     };
     Ok(CommandInputs { root_key, archive: None })
@@ -510,8 +530,8 @@ async fn run_subcommand(
         MasterCommand::Drain { stay, timeout } => {
             drain::drain(&config, stay, std::time::Duration::from_secs(timeout)).await.map(|()| 0)
         }
-        // The caller has already handled `thaw`, before loading the configuration.
-        MasterCommand::Thaw { .. } => Ok(0),
+        // The caller has already handled these, before loading the configuration.
+        MasterCommand::Thaw { .. } | MasterCommand::CheckConfig => Ok(0),
         MasterCommand::Undrain => drain::undrain(&config).await.map(|()| 0),
         MasterCommand::Check { output } => {
             let _lock = DataDirLock::acquire(&config.data_dir)?;

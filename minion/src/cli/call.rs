@@ -1,7 +1,8 @@
 //! The subcommand `saltern-minion call`, which runs one function in this process. Files and pillar
 //! come either from the masters or from directories on this host.
 
-use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
+use super::{EXIT_USAGE, MinionCliError, SettingsArgs, run_once, start_logging};
+use crate::config::Config;
 use crate::dir::MinionDataDir;
 use crate::grains;
 use crate::modules::{Context, Invocation};
@@ -9,6 +10,7 @@ use clap::{Args, ValueEnum};
 use saltern_pubsub::clock::SystemClock;
 use saltern_pubsub::disk::SystemDisk;
 use saltern_pubsub::stdio;
+use saltern_salt_cli::{nested, style};
 use saltern_sls::BASE;
 use saltern_states::RunLocation;
 use saltern_states::masters::SocketMasters;
@@ -22,16 +24,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) struct CallArgs {
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Read states and pillar from this host's file_roots and pillar_roots instead of from the
-    /// masters. Implied by --file-root and --pillar-root
-    #[arg(long)]
-    local: bool,
-    /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
-    #[arg(long, value_name = "DIR", value_parser = dir)]
-    file_root: Vec<PathBuf>,
-    /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
-    #[arg(long, value_name = "DIR", value_parser = dir)]
-    pillar_root: Vec<PathBuf>,
+    #[command(flatten)]
+    trees: Trees,
     /// If the function fails, exit with its own retcode instead of 1
     #[arg(long)]
     retcode_passthrough: bool,
@@ -43,6 +37,21 @@ pub(super) struct CallArgs {
     /// The function's arguments. NAME=VALUE passes a keyword argument
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
+}
+
+// The options that choose where a call gets its states and pillar.
+#[derive(Debug, Args)]
+pub(super) struct Trees {
+    /// Read states and pillar from this host's file_roots and pillar_roots instead of from the
+    /// masters. Implied by --file-root and --pillar-root
+    #[arg(long)]
+    pub local: bool,
+    /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    #[arg(long, value_name = "DIR", value_parser = dir)]
+    pub file_root: Vec<PathBuf>,
+    /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    #[arg(long, value_name = "DIR", value_parser = dir)]
+    pub pillar_root: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -61,9 +70,38 @@ pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
 
 /// Runs the function named in `args`, prints its result and returns the exit code.
 pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
-    start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
+    start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text", true)?;
     let config = args.settings.load()?;
-    let call = Invocation::from_words(&args.function, &args.arguments);
+    let outcome = run_function(config, args.trees, &args.function, &args.arguments)?;
+
+    let text = match args.output {
+        Output::Nested => {
+            style::strip_colors(&nested::entry("local", &outcome.value, nested::ORDERED))
+        }
+        Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
+    };
+    stdio::print(text).map_err(MinionCliError::other)?;
+    Ok(exit_code(&outcome, args.retcode_passthrough).into())
+}
+
+/// Returns 0 for success and 1 for failure, or the function's own code if it `passes_through`.
+pub(super) fn exit_code(outcome: &Outcome, passes_through: bool) -> u8 {
+    match u8::try_from(outcome.retcode) {
+        Ok(retcode) if passes_through => retcode,
+        _ => u8::from(!outcome.success),
+    }
+}
+
+/// Runs `function` with the unparsed `arguments` in this process, and returns its outcome.
+///
+/// Fails if the arguments are malformed, or if a signal interrupts the call.
+pub(super) fn run_function(
+    config: Config,
+    trees: Trees,
+    function: &str,
+    arguments: &[String],
+) -> Result<Outcome, MinionCliError> {
+    let call = Invocation::from_words(function, arguments);
     let call =
         call.map_err(|error| MinionCliError { message: error.to_string(), code: EXIT_USAGE })?;
     let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
@@ -97,10 +135,10 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     // Take files and pillar from this host, or from the masters through the running minion.
     let mut settings = config.states;
     let mut location = RunLocation::local(config.data_dir);
-    if args.local
+    if trees.local
         || config.masters.is_empty()
-        || !args.file_root.is_empty()
-        || !args.pillar_root.is_empty()
+        || !trees.file_root.is_empty()
+        || !trees.pillar_root.is_empty()
     {
         settings.local = true;
     } else {
@@ -108,9 +146,10 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     }
 
     // Roots on the command line replace the configured ones.
-    for (flag_dirs, roots) in
-        [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)]
-    {
+    for (flag_dirs, roots) in [
+        (trees.file_root, &mut settings.file_roots),
+        (trees.pillar_root, &mut settings.pillar_roots),
+    ] {
         if !flag_dirs.is_empty() {
             *roots = vec![(BASE.into(), flag_dirs)];
         }
@@ -119,19 +158,7 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     // The first `?` is for errors of `run_once`, and the second for an interruption by a signal.
     let outcome =
         run_once(unless_signalled(saltern_states::run(context, settings, location, call)))??;
-    let outcome = crate::modules::with_reported_failure(outcome);
-    let text = match args.output {
-        Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
-        Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
-    };
-    stdio::print(text).map_err(MinionCliError::other)?;
-
-    // Exit with 0 for success and 1 for failure, unless `--retcode-passthrough` is given.
-    let exit_code = match u8::try_from(outcome.retcode) {
-        Ok(retcode) if args.retcode_passthrough => retcode,
-        _ => u8::from(!outcome.success),
-    };
-    Ok(exit_code.into())
+    Ok(crate::modules::with_reported_failure(outcome))
 }
 
 /// Awaits `work`, unless SIGINT or SIGTERM arrives first. In that case it drops `work` and fails

@@ -1,15 +1,17 @@
 //! The command line of `saltern-minion`.
 //!
-//! [`EXIT_CODES`] lists the exit codes. Every error is printed as one line on standard error.
+//! [`EXIT_CODES`] lists the exit codes. Every problem is printed as one line on standard error.
 
 mod call;
-mod nested;
+mod check_config;
+mod salt_call;
 mod tree;
 mod watchdog;
 
 use crate::agent::Agent;
+use crate::config::Config;
 use crate::config::keys::{MinionKeys, OneOrMany};
-use crate::config::{Config, Flags, load};
+use crate::config::source::Configured;
 use crate::dir::{MinionDataDir, lock};
 use crate::disk_reserve::Reserve;
 use crate::grains;
@@ -95,6 +97,14 @@ enum Command {
                       state.apply nginx test=True"
     )]
     Call(call::CallArgs),
+    /// Report everything that would keep this minion from starting, without changing anything
+    #[command(after_help = "The minion may be running. Exits with 78 if there is a problem.\n\n\
+                            Example:\n  saltern-minion check-config && systemctl restart \
+                            saltern-minion")]
+    CheckConfig {
+        #[command(flatten)]
+        settings: SettingsArgs,
+    },
     /// Assess or test a state tree (used internally by `saltern assess` and `saltern state test`)
     #[command(hide = true)]
     Tree(tree::TreeArgs),
@@ -121,6 +131,10 @@ struct SettingsArgs {
     /// The configuration file [default: /etc/saltern/minion.yaml, if it exists]
     #[arg(short, long, value_name = "FILE", env = "SALTERN_MINION_CONFIG")]
     config: Option<PathBuf>,
+    /// A directory to read instead of /etc/saltern, with minion.yaml or Salt's file `minion`. It
+    /// overrides --config
+    #[arg(long, value_name = "DIR")]
+    config_dir: Option<PathBuf>,
     /// The minion's id [default: the id saved in the data directory, or else the host's FQDN]
     #[arg(long)]
     id: Option<String>,
@@ -142,6 +156,12 @@ struct SettingsArgs {
 impl SettingsArgs {
     /// Loads the configuration from the files, the environment and these flags.
     fn load(self) -> Result<Config, MinionCliError> {
+        let (configured, flags) = self.read();
+        build_config(configured, flags)
+    }
+
+    /// Reads the configuration files. Also returns the keys that these flags set.
+    fn read(self) -> (Configured, MinionKeys) {
         let keys = MinionKeys {
             id: self.id,
             master: (!self.master.is_empty()).then_some(OneOrMany::Many(self.master)),
@@ -151,17 +171,27 @@ impl SettingsArgs {
             ..MinionKeys::default()
         };
 
-        // A variable whose name is not UTF-8 cannot be a setting of the minion, so it is skipped.
-        let environment =
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-        let environment =
-            environment.map(|(name, value)| (name, value.to_string_lossy().into_owned()));
-        load(Flags { config: self.config, keys }, environment, &grains::hostname())
-            .map_err(MinionCliError::config)
+        (Configured::read(self.config.as_deref(), self.config_dir.as_deref()), keys)
     }
 }
 
-/// A failure of the program: a one-line message and a non-zero exit code.
+/// Builds the configuration from the `configured` files, the environment and `flags`. Fails with one
+/// line for each problem.
+fn build_config(configured: Configured, flags: MinionKeys) -> Result<Config, MinionCliError> {
+    match configured.build(variables(), flags, &grains::hostname()) {
+        (Some(config), problems) if problems.is_empty() => Ok(config),
+        (Some(_) | None, problems) => Err(MinionCliError::config(problems.join("\n"))),
+    }
+}
+
+/// Returns the environment variables. A name that is not UTF-8 cannot be a setting, and is skipped.
+fn variables() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| {
+        Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
+    })
+}
+
+/// A failure of the program: a message with one line for each problem, and a non-zero exit code.
 struct MinionCliError {
     message: String,
     code: u8,
@@ -173,6 +203,14 @@ impl MinionCliError {
         Self { message: error.to_string(), code: EXIT_CONFIG }
     }
 
+    /// Prints each line of the message after `prefix`, and returns the exit code.
+    fn report(self, prefix: &str) -> ExitCode {
+        for line in self.message.lines() {
+            stdio::print_error(format_args!("{prefix}: {line}"));
+        }
+        self.code.into()
+    }
+
     /// Creates an error with the general exit code 1.
     fn other(error: impl Display) -> Self {
         Self { message: error.to_string(), code: 1 }
@@ -181,6 +219,12 @@ impl MinionCliError {
 
 /// Parses the command line, runs the chosen subcommand and returns the program's exit code.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<OsString> = arguments.collect();
+    if arguments.first().is_some_and(|program| std::path::Path::new(program).ends_with("salt-call"))
+    {
+        return salt_call::main(&arguments);
+    }
+
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
@@ -193,6 +237,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let result = match cli.command.unwrap_or(Command::Run { settings: cli.settings }) {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call(arguments) => call::run(arguments),
+        Command::CheckConfig { settings } => check_config::run(settings),
         Command::Tree(arguments) => tree::run(arguments),
         Command::Fingerprint { settings } => {
             settings.load().and_then(|config| print_fingerprint(&config))
@@ -200,13 +245,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Supervise { data_dir } => run_supervisor(data_dir),
     };
 
-    match result {
-        Ok(code) => code,
-        Err(failure) => {
-            stdio::print_error(format_args!("saltern-minion: {}", failure.message));
-            ExitCode::from(failure.code)
-        }
-    }
+    result.unwrap_or_else(|failure| failure.report("saltern-minion"))
 }
 
 /// Builds a single-threaded Tokio runtime. One thread is enough, because the minion consists of a
@@ -233,30 +272,41 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
 
 /// Sends the log to standard error. `level` is a log level or a `tracing` filter, and `format` is
 /// `text` or `json`. Fails if either is invalid.
-fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
+fn start_logging(level: &str, format: &str, allows_colors: bool) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
 
-    let filter = EnvFilter::try_new(level).map_err(|error| {
+    let filter = log_filter(level)?;
+    stdio::log_panics_as_errors();
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog);
+    let subscriber = subscriber.with_target(false);
+    if log_is_json(format)? {
+        subscriber.json().flatten_event(true).with_span_list(false).init();
+    } else {
+        subscriber.with_ansi(allows_colors && std::io::stderr().is_terminal()).init();
+    }
+
+    Ok(())
+}
+
+/// Parses the key `log_level`.
+fn log_filter(level: &str) -> Result<EnvFilter, MinionCliError> {
+    EnvFilter::try_new(level).map_err(|error| {
         MinionCliError::config(format!(
             "invalid log_level {level:?}: {error}; use error, warn, info, debug, trace or a \
              filter such as saltern_minion=debug"
         ))
-    })?;
+    })
+}
 
-    stdio::log_panics_as_errors();
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(StderrLog);
-    let subscriber = subscriber.with_target(false);
+/// Returns whether the key `log_format` selects JSON. Fails if it is neither `json` nor `text`.
+fn log_is_json(format: &str) -> Result<bool, MinionCliError> {
     match format {
-        "text" => subscriber.with_ansi(std::io::stderr().is_terminal()).init(),
-        "json" => subscriber.json().flatten_event(true).with_span_list(false).init(),
+        "text" => Ok(false),
+        "json" => Ok(true),
         other => {
-            return Err(MinionCliError::config(format!(
-                "invalid log_format {other:?}; use text or json"
-            )));
+            Err(MinionCliError::config(format!("invalid log_format {other:?}; use text or json")))
         }
     }
-
-    Ok(())
 }
 
 /// Returns whether `id` is a default name of an unnamed host, such as `localhost` or `127.0.0.1`.
@@ -280,7 +330,15 @@ fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let saved_id =
         if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
     let id = config.effective_id(saved_id);
-    if is_placeholder(&id) {
+    check_id(&id, config)?;
+
+    dir.store_id(&id).map_err(MinionCliError::config)?;
+    Ok(id)
+}
+
+/// Fails if `id` is a placeholder such as `localhost`.
+fn check_id(id: &MinionId, config: &Config) -> Result<(), MinionCliError> {
+    if is_placeholder(id) {
         let line = format!(
             "cannot use {id} as the minion id, because it is the default name of an unnamed host; \
              set the host name, or set `id` in the minion's configuration"
@@ -293,13 +351,12 @@ fn resolve_id(config: &Config) -> Result<MinionId, MinionCliError> {
         });
     }
 
-    dir.store_id(&id).map_err(MinionCliError::config)?;
-    Ok(id)
+    Ok(())
 }
 
 /// Runs the minion until it is stopped, holding the lock on its data directory.
 fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
-    start_logging(&config.log_level, &config.log_format)?;
+    start_logging(&config.log_level, &config.log_format, true)?;
     if config.masters.is_empty() {
         return Err(MinionCliError::config(crate::agent::StartError::NoMaster));
     }

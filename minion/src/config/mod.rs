@@ -10,6 +10,7 @@ pub mod load;
 pub mod publish_port;
 mod salt;
 pub mod salt_import;
+pub mod source;
 pub mod startup;
 mod states;
 

@@ -13,6 +13,8 @@ pub struct Imported {
     pub keys: MinionKeys,
     /// What became of each of Salt's keys.
     pub conversion: Conversion,
+    /// Salt's keys, before the conversion.
+    pub options: saltern_wire::Map,
 }
 
 /// Reads and converts the minion's files in Salt's configuration directory `dir`.
@@ -23,7 +25,7 @@ pub fn read(dir: &Path) -> Result<Imported, ReadError> {
     let conversion = saltern_salt_config::convert(&salt, &check);
     let keys = parse(&conversion.to_yaml())
         .map_err(|cause| ReadError::Invalid { path: dir.join("minion"), cause })?;
-    Ok(Imported { keys, conversion })
+    Ok(Imported { keys, conversion, options: salt.options })
 }
 
 /// Returns the reason why the minion would refuse a configuration file with the content `text`.

@@ -34,6 +34,70 @@ pub(crate) fn read_files<S: Schema>(main_file: Option<&Path>) -> Result<S, Confi
     Ok(merged)
 }
 
+/// Reads and merges the files at `paths`, skipping every key that has a problem. Returns the other
+/// keys, and all problems.
+pub fn read_valid_keys<S: Schema>(paths: &[PathBuf]) -> (S, Vec<ConfigLoadError>) {
+    let mut merged = S::default();
+    let mut errors = Vec::new();
+    for path in paths {
+        match read_text(path) {
+            Ok(text) => merged = S::merge(merged, parse_valid_keys(path, text, &mut errors)),
+            Err(error) => errors.push(error),
+        }
+    }
+    (merged, errors)
+}
+
+/// Parses `text` and adds its problems to `errors`. The parser stops at the first problem, so each
+/// key that it refuses is blanked out before the next attempt.
+fn parse_valid_keys<S: Schema>(
+    path: &Path,
+    mut text: String,
+    errors: &mut Vec<ConfigLoadError>,
+) -> S {
+    loop {
+        let error = match parse_file(path, &text) {
+            Ok(keys) => return keys,
+            Err(error) => error,
+        };
+
+        // After a syntax error, the parser's further complaints would only be consequences.
+        let mut lines: Vec<usize> =
+            unknown::find::<S>(&text).iter().map(|(line, _)| *line).collect();
+        if let ConfigLoadError::Parse { line, .. } = &error
+            && saltern_wire::value::from_yaml(&text).is_ok()
+        {
+            lines.extend(usize::try_from(*line).ok());
+        }
+        errors.push(error);
+
+        let rest = without_keys_at(&text, &lines);
+        if rest.trim_end() == text.trim_end() {
+            return S::default();
+        }
+        text = rest;
+    }
+}
+
+/// Returns `text` with empty lines in place of the top-level keys that extend over any of `lines`,
+/// which are numbered from 1.
+fn without_keys_at(text: &str, lines: &[usize]) -> String {
+    let all: Vec<&str> = text.lines().collect();
+    let continues_key = |line: &str| line.is_empty() || line.starts_with([' ', '#', '-']);
+
+    let mut rest = String::new();
+    let mut first = 1;
+    for block in all.chunk_by(|_, next| continues_key(next)) {
+        let is_refused = lines.iter().any(|line| (first..first + block.len()).contains(line));
+        for line in block {
+            rest.push_str(if is_refused { "" } else { line });
+            rest.push('\n');
+        }
+        first += block.len();
+    }
+    rest
+}
+
 /// Parses the text of one configuration file. `path` is used only in error messages.
 ///
 /// A file with nothing but comments sets no keys. Fails if the text is not valid YAML, or has
@@ -72,7 +136,9 @@ fn describe_parse_error<S: Schema>(
 
 /// Returns the paths of the main configuration file and its drop-in files, in the order in which
 /// they are merged.
-fn list_files<S: Schema>(main_file: Option<&Path>) -> Result<Vec<PathBuf>, ConfigLoadError> {
+///
+/// Fails if the drop-in directory exists and cannot be read.
+pub fn list_files<S: Schema>(main_file: Option<&Path>) -> Result<Vec<PathBuf>, ConfigLoadError> {
     let main_path = main_file.unwrap_or(Path::new(S::DEFAULT_FILE));
     let mut paths = Vec::new();
 

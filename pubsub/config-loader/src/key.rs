@@ -15,6 +15,9 @@ pub trait KeySet: Default + DeserializeOwned {
     /// the value there.
     fn overridden_by(self, overrides: Self) -> Self;
 
+    /// Removes the setting of the key `name`. Does nothing if there is no such key.
+    fn unset(&mut self, name: &str);
+
     /// Returns the descriptions of all configuration keys, in the order of their declaration.
     fn keys() -> impl Iterator<Item = &'static Key> {
         Self::SECTIONS.iter().flat_map(|section| section.keys)
@@ -150,6 +153,13 @@ macro_rules! keys {
                     )*],
                 },
             )*];
+
+            fn unset(&mut self, name: &str) {
+                match name {
+                    $($(stringify!($key) => self.$key = None,)*)*
+                    _ => {}
+                }
+            }
 
             fn overridden_by(self, overrides: Self) -> Self {
                 Self {$($(

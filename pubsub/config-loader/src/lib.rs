@@ -23,10 +23,10 @@ mod text;
 mod unknown;
 
 pub use error::{ConfigLoadError, TextValueError};
-pub use file::{FILE_BYTES_MAX, parse_file};
+pub use file::{FILE_BYTES_MAX, list_files, parse_file, read_valid_keys};
 pub use key::{Change, Key, KeySet, Section, ValueType};
 pub use schema::Schema;
-pub use text::{flag_name, read_flags};
+pub use text::{flag_name, read_environment, read_flags};
 
 use std::path::Path;
 

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 
 /// Reads configuration keys from the environment variables that begin with the program's prefix. An
 /// empty variable counts as unset.
-pub(crate) fn read_environment<S: Schema>(
+///
+/// Fails if a variable names no key or has an invalid value.
+pub fn read_environment<S: Schema>(
     variables: impl IntoIterator<Item = (String, String)>,
 ) -> Result<S, ConfigLoadError> {
     let mut merged = S::default();

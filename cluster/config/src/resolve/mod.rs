@@ -89,6 +89,24 @@ pub(crate) fn config(keys: MasterKeys, hostname: &str) -> Result<Config, ConfigE
     })
 }
 
+/// Returns the first problem of each independent group of keys. [`config`] stops at the first of
+/// them.
+pub(crate) fn contradictions(keys: &MasterKeys, hostname: &str) -> Vec<ConfigError> {
+    let interface =
+        keys.interface.as_ref().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0);
+    let problems = [
+        sources::resolve(keys.clone()).err().map(ConfigError::Contradiction),
+        id(keys, hostname).err(),
+        advertised_host(keys, interface, hostname).err(),
+        ports(keys).err(),
+        mesh_address(keys, hostname, 0).err(),
+        timing(keys).err(),
+        backup_plan(keys).err(),
+        initial_settings(&keys.cluster_settings()).err(),
+    ];
+    problems.into_iter().flatten().collect()
+}
+
 /// Returns the master's name: the key `id`, or else the host name in lower case.
 fn id(keys: &MasterKeys, hostname: &str) -> Result<String, ConfigError> {
     if let Some(name) = &keys.id {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 /// The Salt release whose behaviour the states implement. Formulas read it from the `saltversion`
 /// grain to choose their syntax.
-const SALT_VERSION: &str = "3008.5";
+pub const SALT_VERSION: &str = "3008.5";
 
 /// Adds the grains about the system. `systemctl` is the output of `systemctl --version`.
 pub(super) fn add(facts: &mut Map, systemctl: &str) {

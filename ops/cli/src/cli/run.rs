@@ -15,6 +15,7 @@ use super::{CliError, EXIT_NO_MATCH, Session, batch, live, lookup};
 use crate::output::highstate::Highstate;
 use crate::output::table::Table;
 use crate::output::{Format, Printable, ndjson, nested};
+use saltern_salt_cli::salt_call::bridge_hint;
 use saltern_wire::api::{ApiErrorCode, MissingMinion, SubmitJobRequest, SubmittedJob};
 use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::cast;
@@ -434,19 +435,6 @@ fn print_final_report(
     }
 
     Ok(())
-}
-
-/// Returns a hint about the Salt bridge if `value` is Salt's message for an unknown `function`, and
-/// that function is not built in. Returns `None` for any other return.
-pub(crate) fn bridge_hint(function: &str, value: &Value) -> Option<String> {
-    let is_unavailable = *value == format!("'{function}' is not available.");
-    (is_unavailable && catalog::find(function).is_none()).then(|| {
-        format!(
-            "{function} is not built in. Check the name. If it is a function of Salt or of your \
-             _modules directory, the minion needs Salt installed and `salt_bridge: true` in \
-             minion.yaml."
-        )
-    })
 }
 
 /// Returns whether a missing minion may still deliver a return.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// Returns the path of the configuration file `name` in `dir`.
 ///
 /// Fails with `Usage` if there is no such file, as in a directory of Salt's configuration.
-pub(super) fn file(dir: &Path, name: &str) -> Result<PathBuf, CliError> {
+fn file(dir: &Path, name: &str) -> Result<PathBuf, CliError> {
     let path = dir.join(name);
     if path.is_file() {
         return Ok(path);

@@ -14,23 +14,28 @@
 //! tests read that page: the output must equal each transcript of stock Salt byte for byte, unless
 //! the page gives a replacement.
 //!
+//! `saltern-minion` implements `salt-call`. Under that name, this program only starts it.
+//!
 //! This module emulates only these five programs, and adds no commands of its own to them.
 
 mod config_dir;
-pub mod form;
 mod salt;
-mod salt_call;
 mod salt_cp;
 mod salt_key;
 mod salt_run;
 
+pub use saltern_salt_cli::form;
+pub use saltern_salt_cli::options::{CommonOptions, REFUSED_BY_ALL, UnsupportedFlag};
+
+use crate::cli::migration::minion_program;
 use crate::cli::{CliError, EXIT_PIPE, EXIT_USAGE, GlobalOptions, Session};
 use crate::output::{ColorWhen, Format, Screen};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use saltern_pubsub::stdio;
+use saltern_salt_cli::{options, salt_call};
 use saltern_wire::io::Entropy;
 use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -91,47 +96,6 @@ impl SaltCommand {
     }
 }
 
-/// A Salt flag that Saltern does not support, with advice for the user.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UnsupportedFlag {
-    /// All spellings of the flag, and of related flags that get the same advice.
-    pub flags: &'static [&'static str],
-    /// The reason why the flag is unsupported, or the alternative to use.
-    pub instead: &'static str,
-}
-
-/// The flags that all of Salt's programs accept and that Saltern supports in none of them.
-pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
-    UnsupportedFlag {
-        flags: &["--saltfile"],
-        instead: "Saltern does not read Salt's configuration; set SALTERN_SERVER to choose the \
-                  masters",
-    },
-    UnsupportedFlag {
-        flags: &[
-            "-a",
-            "--auth",
-            "--eauth",
-            "--external-auth",
-            "-T",
-            "--make-token",
-            "--username",
-            "--password",
-        ],
-        instead: "external authentication is not supported; set SALTERN_TOKEN_FILE to a file with \
-                  an API token",
-    },
-    UnsupportedFlag { flags: &["-V", "--versions-report"], instead: "use --version" },
-    UnsupportedFlag {
-        flags: &["--hard-crash"],
-        instead: "there are no Python tracebacks to show; remove the option",
-    },
-    UnsupportedFlag {
-        flags: &["--config-dump"],
-        instead: "use `saltern config get` to show the cluster settings",
-    },
-];
-
 /// Returns the Salt program that the file name in `program_path` (usually `argv[0]`) denotes, or
 /// `None` for any other name.
 pub fn salt_command_from_path(program_path: &str) -> Option<SaltCommand> {
@@ -139,81 +103,23 @@ pub fn salt_command_from_path(program_path: &str) -> Option<SaltCommand> {
     SaltCommand::ALL.into_iter().find(|salt_command| salt_command.name() == name)
 }
 
-/// Options that Salt's programs have in common.
-#[derive(Debug, Clone, clap::Args)]
-pub struct CommonOptions {
-    /// The directory of Saltern's configuration. salt-call reads its minion.yaml. The other
-    /// programs connect to the socket that its master.yaml names
-    #[arg(short, long, value_name = "DIR")]
-    pub config_dir: Option<std::path::PathBuf>,
-    /// The output format
-    #[arg(
-        long = "out",
-        visible_alias = "output",
-        value_name = "OUTPUTTER",
-        help_heading = "Output Options"
-    )]
-    pub out: Option<form::Outputter>,
-    /// Indent JSON by this many spaces; a negative number prints it on one line
-    #[arg(
-        long,
-        visible_alias = "output-indent",
-        value_name = "N",
-        allow_negative_numbers = true,
-        help_heading = "Output Options"
-    )]
-    pub out_indent: Option<i32>,
-    /// Write the result to this file
-    #[arg(
-        long,
-        visible_alias = "output-file",
-        value_name = "FILE",
-        help_heading = "Output Options"
-    )]
-    pub out_file: Option<std::path::PathBuf>,
-    /// Append to the --out-file instead of overwriting it
-    #[arg(
-        long,
-        visible_alias = "output-file-append",
-        requires = "out_file",
-        help_heading = "Output Options"
-    )]
-    pub out_file_append: bool,
-    /// Options for displaying the returns of state runs.
-    #[command(flatten)]
-    pub states: crate::output::highstate::Highstate,
-    /// Do not use colours
-    #[arg(long, visible_alias = "no-colour", help_heading = "Output Options")]
-    pub no_color: bool,
-    /// Use colours even if the output is not a terminal
-    #[arg(
-        long,
-        visible_alias = "force-colour",
-        conflicts_with = "no_color",
-        help_heading = "Output Options"
-    )]
-    pub force_color: bool,
-    /// The log level. At info, salt-call prints each state as it starts. The other programs ignore
-    /// this option
-    #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
-    pub log_level: Option<String>,
-    /// Accepted for compatibility with scripts, and ignored
-    #[arg(long, value_name = "FILE", help_heading = "Logging Options")]
-    pub log_file: Option<String>,
-    /// Accepted for compatibility with scripts, and ignored
-    #[arg(long, value_name = "LEVEL", help_heading = "Logging Options")]
-    pub log_file_level: Option<String>,
-}
-
-impl CommonOptions {
-    /// Returns whether standard output must contain a single JSON document and nothing else.
-    fn is_json(&self) -> bool {
-        self.out == Some(form::Outputter::Json)
-    }
-
+/// The output of a Salt command, as its [`CommonOptions`] select it.
+trait SaltOutput {
     /// Prints a message for the operator. It goes to standard output as in Salt, or to standard
     /// error if the output format is JSON. A closed pipe is not an error, because the command may
     /// still have changes to make.
+    fn print_message(&self, message: &str, session: &mut Session) -> std::io::Result<()>;
+
+    /// Prints `value` if the output format is JSON, and otherwise nothing. Commands that normally
+    /// print only messages use this to produce a JSON document.
+    fn print_if_json(
+        &self,
+        value: &saltern_wire::Value,
+        session: &mut Session,
+    ) -> std::io::Result<()>;
+}
+
+impl SaltOutput for CommonOptions {
     fn print_message(&self, message: &str, session: &mut Session) -> std::io::Result<()> {
         if self.is_json() {
             session.screen.note(message)
@@ -222,8 +128,6 @@ impl CommonOptions {
         }
     }
 
-    /// Prints `value` if the output format is JSON, and otherwise nothing. Commands that normally
-    /// print only messages use this to produce a JSON document.
     fn print_if_json(
         &self,
         value: &saltern_wire::Value,
@@ -231,53 +135,43 @@ impl CommonOptions {
     ) -> std::io::Result<()> {
         if self.is_json() { session.screen.write_data(&self.form().value(value)) } else { Ok(()) }
     }
+}
 
-    /// Returns the output format that these options select.
-    pub fn form(&self) -> form::SaltFormat {
-        // Without `--out`, or with `--out=highstate`, state runs get the highstate layout.
-        let other = self.out.filter(|out| *out != form::Outputter::Highstate);
-        form::SaltFormat {
-            outputter: other.unwrap_or_default(),
-            indent: self.out_indent,
-            states: other.is_none().then_some(self.states),
-        }
+/// Returns the screen for a command's output, which writes to `--out-file` if that is given and
+/// otherwise to standard output. Fails with `Input` if the file cannot be opened.
+fn screen(common: &CommonOptions) -> Result<Screen, CliError> {
+    let file = common.open_out_file().map_err(|error| CliError::Input {
+        path: common.out_file.clone().unwrap_or_default(),
+        cause: error.to_string(),
+    })?;
+    if let Some(file) = file {
+        let errors = Box::new(std::io::stderr());
+        return Ok(Screen::new(Box::new(file), errors, Format::Nested, common.has_colors(), false));
     }
 
-    /// Returns the screen for the command's output, which writes to `--out-file` if that is given
-    /// and otherwise to standard output. Fails with `Input` if the file cannot be opened.
-    fn screen(&self) -> Result<Screen, CliError> {
-        let when = match (self.no_color, self.force_color) {
-            (true, _) => ColorWhen::Never,
-            (_, true) => ColorWhen::Always,
-            (false, false) => ColorWhen::Auto,
-        };
+    let when = match (common.force_color, common.no_color) {
+        (true, _) => ColorWhen::Always,
+        (false, true) => ColorWhen::Never,
+        (false, false) => ColorWhen::Auto,
+    };
+    Ok(Screen::standard(Format::Nested, when))
+}
 
-        let Some(path) = &self.out_file else { return Ok(Screen::standard(Format::Nested, when)) };
-        let mut options = std::fs::OpenOptions::new();
-        options
-            .create(true)
-            .write(true)
-            .append(self.out_file_append)
-            .truncate(!self.out_file_append);
-        let input_error = |error: std::io::Error| CliError::Input {
-            path: path.clone(),
-            cause: error.to_string(),
-        };
-
-        let file = options.open(path).map_err(input_error)?;
-        Ok(Screen::new(
-            Box::new(file),
-            Box::new(std::io::stderr()),
-            Format::Nested,
-            self.force_color,
-            false,
-        ))
-    }
+/// Replaces this process with the `salt-call` of `saltern-minion`. Returns only if that fails.
+fn start_salt_call(arguments: &[OsString]) -> CliError {
+    let path = minion_program();
+    let error =
+        std::process::Command::new(&path).arg0("salt-call").args(arguments.iter().skip(1)).exec();
+    let cause = format!(
+        "{error}; salt-call needs the program saltern-minion, so install the package \
+         saltern-minion"
+    );
+    CliError::Input { path, cause }
 }
 
 /// Returns the error for `--doc` with more than one name.
 fn too_many_doc_names() -> CliError {
-    CliError::Usage("You can only get documentation for one method at one time.".into())
+    CliError::Usage(options::TOO_MANY_DOC_NAMES.into())
 }
 
 /// An empty `saltern` command line, which is parsed only to read the global options from their
@@ -303,7 +197,7 @@ fn session_from_environment(
     let parsed = EnvironmentGlobals::try_parse_from(words);
     let EnvironmentGlobals { global } =
         parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
-    Ok(Session::new(global.client(entropy)?, common.screen()?))
+    Ok(Session::new(global.client(entropy)?, screen(common)?))
 }
 
 /// Parses and runs the command line of a Salt program. Prints any error and returns the process's
@@ -313,8 +207,10 @@ pub async fn main(
     arguments: Vec<OsString>,
     entropy: Arc<dyn Entropy>,
 ) -> u8 {
-    let matches = match salt_command.command().try_get_matches_from(arguments) {
+    let matches = match salt_command.command().try_get_matches_from(&arguments) {
         Ok(matches) => matches,
+        // The minion answers `--version` and reports errors itself.
+        Err(_) if salt_command == SaltCommand::SaltCall => clap::ArgMatches::default(),
         Err(error) => return report_usage_error(salt_command, &error),
     };
 
@@ -323,7 +219,7 @@ pub async fn main(
         SaltCommand::SaltKey => run_in_session(&matches, entropy, salt_key::run).await,
         SaltCommand::SaltRun => run_in_session(&matches, entropy, salt_run::run).await,
         SaltCommand::SaltCp => run_in_session(&matches, entropy, salt_cp::run).await,
-        SaltCommand::SaltCall => salt_call::run(&matches).await,
+        SaltCommand::SaltCall => Err(start_salt_call(&arguments)),
     };
 
     result.unwrap_or_else(|error| {
@@ -352,15 +248,9 @@ async fn run_in_session<A: FromArgMatches + AsRef<CommonOptions>>(
 /// Prints a command-line error, or the help or version text, and returns the exit code. For an
 /// unsupported Salt flag, prints the alternative to use.
 fn report_usage_error(salt_command: SaltCommand, error: &clap::Error) -> u8 {
-    if error.kind() == ErrorKind::UnknownArgument
-        && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-        && let Some(refused) = find_unsupported_flag(salt_command, flag)
-    {
-        stdio::print_error(format_args!(
-            "ERROR: {} does not support {flag} in Saltern: {}",
-            salt_command.name(),
-            refused.instead
-        ));
+    let refused = salt_command.unsupported_flags();
+    if let Some(message) = options::explain_unsupported(salt_command.name(), refused, error) {
+        stdio::print_error(format_args!("ERROR: {message}"));
         return EXIT_USAGE;
     }
 
@@ -375,12 +265,7 @@ pub fn find_unsupported_flag(
     salt_command: SaltCommand,
     flag: &str,
 ) -> Option<&'static UnsupportedFlag> {
-    let flag = flag.split('=').next().unwrap_or(flag);
-    salt_command
-        .unsupported_flags()
-        .iter()
-        .chain(REFUSED_BY_ALL)
-        .find(|refused| refused.flags.contains(&flag))
+    options::find_unsupported(salt_command.unsupported_flags(), flag)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! minions.
 
 use super::form::{Outputter, SaltFormat};
-use super::{CommonOptions, UnsupportedFlag};
+use super::{CommonOptions, SaltOutput, UnsupportedFlag};
 use crate::cli::follow::{FollowEvent, JobFollower, TIMEOUT_SECONDS_MAX};
 use crate::cli::tally::{Tally, TallyUpdate};
 use crate::cli::target::TargetOptions;

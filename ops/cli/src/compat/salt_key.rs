@@ -6,7 +6,7 @@
 //! its input as a yes.
 
 use super::form::Outputter;
-use super::{CommonOptions, UnsupportedFlag};
+use super::{CommonOptions, SaltOutput, UnsupportedFlag};
 use crate::cli::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
 use anstyle::Style;

@@ -2,6 +2,7 @@
 //! differences from Salt.
 
 use super::*;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from-salt.md");
 

@@ -15,15 +15,10 @@
 //! strips them if they are disabled.
 
 mod changes;
-pub mod highstate;
-pub mod json;
-pub mod ndjson;
-pub mod nested;
 pub mod screen;
-pub mod style;
 pub mod table;
-pub mod yaml;
 
+pub use saltern_salt_cli::{highstate, json, ndjson, nested, style, yaml};
 pub use screen::Screen;
 
 use saltern_wire::Value;

@@ -18,6 +18,7 @@ const FRAGMENT_BYTES_MIN: usize = 8;
 const SOURCE_DIRS: &[&str] = &[
     "ops/cli/src",
     "ops/client/src",
+    "ops/salt-cli/src",
     "ops/drill/src",
     "ops/lab/src",
     "ops/lab/bench/src",

@@ -170,15 +170,17 @@ fn check_installed_files(scratch: &Path) {
         assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {relative_path}");
     }
 
-    // Salt's program names are links to `saltern`. They are kept out of `/usr/bin`, so that Salt's
-    // own package can be installed too.
+    // Salt's program names are links to ours. They are kept out of `/usr/bin`, so that Salt's own
+    // package can be installed too.
     for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
         let link = scratch.join("usr/lib/saltern/bin").join(name);
         let target = std::fs::canonicalize(&link)
             .unwrap_or_else(|error| panic!("{}: {error}", link.display()));
+        let program =
+            if name == "salt-call" { "usr/bin/saltern-minion" } else { "usr/bin/saltern" };
         assert_eq!(
             target,
-            std::fs::canonicalize(scratch.join("usr/bin/saltern")).expect("saltern is installed"),
+            std::fs::canonicalize(scratch.join(program)).expect("the program is installed"),
             "{name}"
         );
         assert!(

@@ -3,9 +3,9 @@
 //! This module does no I/O. The `json` and `raw` formats follow Python, because existing programs
 //! parse them: single-line JSON has a space after `,` and `:`, and `raw` prints `True` and `None`.
 
-use crate::output::highstate::Highstate;
-use crate::output::json::escape_invisible;
-use crate::output::{nested, style, yaml};
+use crate::highstate::Highstate;
+use crate::json::escape_invisible;
+use crate::{nested, style, yaml};
 use saltern_wire::value::repr;
 use saltern_wire::{Map, Value};
 use serde::Serialize;

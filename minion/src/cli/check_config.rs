@@ -1,0 +1,80 @@
+//! The subcommand `saltern-minion check-config`, which reports everything that would keep the
+//! minion from starting.
+//!
+//! It writes nothing and takes no lock, so it can run beside the minion.
+
+use super::{MinionCliError, SettingsArgs, check_id, log_filter, log_is_json, variables};
+use crate::agent::StartError;
+use crate::config::Config;
+use crate::dir::{IncarnationRecord, MinionDataDir};
+use crate::grains;
+use rustix::fs::Access;
+use saltern_pubsub::clock::SystemEntropy;
+use saltern_pubsub::disk::SystemDisk;
+use saltern_pubsub::stdio;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+/// Checks the configuration and the data directory. Fails with one line for each problem.
+pub(super) fn run(settings: SettingsArgs) -> Result<ExitCode, MinionCliError> {
+    let (configured, flags) = settings.read();
+
+    // A key with an invalid value is left out of the configuration, but is not missing.
+    let has_master = configured.keys.master.is_some() || flags.master.is_some();
+    let has_fingerprint =
+        configured.keys.ca_fingerprint.is_some() || flags.ca_fingerprint.is_some();
+    let (config, mut problems) = configured.build(variables(), flags, &grains::hostname());
+    let Some(config) = config else { return Err(MinionCliError::config(problems.join("\n"))) };
+
+    if config.masters.is_empty() && (!has_master || problems.is_empty()) {
+        problems.push(StartError::NoMaster.to_string());
+    }
+    if config.ca_fingerprint.is_none() && !has_fingerprint {
+        problems.push(StartError::NoCaFingerprint.to_string());
+    }
+
+    let dir = MinionDataDir::at(Arc::new(SystemDisk), &config.data_dir);
+    let id = config.effective_id(dir.id().unwrap_or_default());
+    let failures = [
+        log_filter(&config.log_level).err(),
+        log_is_json(&config.log_format).err(),
+        check_id(&id, &config).err(),
+    ];
+    problems.extend(failures.into_iter().flatten().map(|failure| failure.message));
+    problems.extend(data_dir_problems(&dir, &config));
+
+    if !problems.is_empty() {
+        return Err(MinionCliError::config(problems.join("\n")));
+    }
+
+    stdio::print_line(format!("The configuration of minion {id} is valid."))
+        .map_err(MinionCliError::other)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the reasons why the minion could not use its data directory.
+fn data_dir_problems(dir: &MinionDataDir, config: &Config) -> Vec<String> {
+    // The minion creates a missing directory. The final dot makes a regular file fail.
+    let existing = dir.root().ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+    if let Err(error) = rustix::fs::access(existing.join("."), Access::WRITE_OK) {
+        return vec![format!(
+            "cannot write to {}: {error}; run this command as the minion's user, or change \
+             data_dir",
+            existing.display()
+        )];
+    }
+
+    // `identity` would generate a missing key.
+    let key = match dir.has_identity() {
+        Ok(true) => dir.identity(&SystemEntropy).err(),
+        other => other.err(),
+    };
+    let errors = [
+        key,
+        dir.id().err().filter(|_| config.id_is_hostname),
+        dir.load_record::<IncarnationRecord>("born").err(),
+        dir.master_list().err(),
+    ];
+    errors.iter().flatten().map(ToString::to_string).collect()
+}

@@ -1,0 +1,179 @@
+//! The program `salt-call`, which `saltern-minion` becomes when it is invoked under that name.
+//!
+//! It runs the function as `saltern-minion call` does, with Salt's options, configuration files and
+//! outputters.
+
+use super::call::{self, Trees};
+use super::{EXIT_USAGE, MinionCliError, build_config, start_logging};
+use crate::config::keys::MinionKeys;
+use crate::config::source::Configured;
+use crate::grains::SALT_VERSION;
+use clap::Parser;
+use clap::error::ErrorKind;
+use saltern_pubsub::stdio;
+use saltern_salt_cli::salt_call::{Arguments, REFUSED, bridge_hint};
+use saltern_salt_cli::{form, options, style};
+use saltern_wire::{Map, Value};
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// Salt's default pillar tree, which Packer names even if it has uploaded none.
+const PILLAR_ROOT_DEFAULT: &str = "/srv/pillar";
+
+/// Parses and runs the command line of `salt-call`, and returns the exit code.
+pub(super) fn main(words: &[OsString]) -> ExitCode {
+    let result = match Arguments::try_parse_from(words) {
+        Ok(arguments) => run(&arguments, words),
+        // Provisioning tools compare the second word with the Salt version that they need.
+        Err(error) if error.kind() == ErrorKind::DisplayVersion => {
+            let version = env!("CARGO_PKG_VERSION");
+            let printed =
+                stdio::print_line(format!("salt-call {SALT_VERSION} (Saltern {version})"));
+            printed.map(|()| ExitCode::SUCCESS).map_err(MinionCliError::other)
+        }
+        Err(error) => match options::explain_unsupported("salt-call", REFUSED, &error) {
+            Some(message) => Err(usage(message)),
+            None => {
+                // Nothing can be done about a closed terminal.
+                let _ = error.print();
+                Ok(if error.use_stderr() { EXIT_USAGE.into() } else { ExitCode::SUCCESS })
+            }
+        },
+    };
+
+    result.unwrap_or_else(|failure| failure.report("ERROR"))
+}
+
+/// Runs the call in `arguments`, which were parsed from `words`, and prints its result.
+fn run(arguments: &Arguments, words: &[OsString]) -> Result<ExitCode, MinionCliError> {
+    let (function, function_arguments) = arguments.call().map_err(usage)?;
+    let level = log_level(arguments.common.log_level.as_deref().unwrap_or("warning"))?;
+    start_logging(level, "text", !arguments.common.no_color)?;
+
+    let trees = Trees {
+        local: arguments.local,
+        file_root: roots("--file-root", &arguments.file_root)?,
+        pillar_root: roots("--pillar-root", &arguments.pillar_root)?,
+    };
+    let configured = read_configuration(arguments);
+    let common = with_configured_output(words, &configured.salt_options)?.common;
+    let flags = MinionKeys {
+        id: arguments.id.clone(),
+        log_level: Some(level.into()),
+        ..MinionKeys::default()
+    };
+    let config = build_config(configured, flags)?;
+
+    // Open the file first, so that a wrong path is reported before anything changes.
+    let out_file = common.open_out_file().map_err(|error| {
+        usage(format!("cannot open the --out-file: {error}; check its directory"))
+    })?;
+    let outcome = call::run_function(config, trees, &function, &function_arguments)?;
+    let mut code = call::exit_code(&outcome, arguments.retcode_passthrough);
+
+    let text = if let Some(name) = arguments.missing_function() {
+        let mut texts = outcome.value.as_object().cloned().unwrap_or_default();
+        texts.insert(name.into(), format!("'{name}' is not available.").into());
+        code = 1;
+        common.form().entry("local", &texts.into(), true)
+    } else if arguments.doc && code == 0 {
+        form::documentation([&outcome.value])
+    } else {
+        common.form().for_function(&function).entry("local", &outcome.value, code != 0)
+    };
+
+    let text = if common.has_colors() { text } else { style::strip_colors(&text) };
+    match out_file {
+        Some(mut file) => file.write_all(text.as_bytes()).map_err(MinionCliError::other)?,
+        None => stdio::print(text).map_err(MinionCliError::other)?,
+    }
+    if let Some(hint) = bridge_hint(&function, &outcome.value) {
+        stdio::print_progress(hint);
+    }
+
+    Ok(code.into())
+}
+
+/// Reads the files that `--config-dir` or a variable names, or else the default ones.
+fn read_configuration(arguments: &Arguments) -> Configured {
+    let variable = |name| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let file = variable("SALTERN_MINION_CONFIG");
+    let salt_dir = variable("SALT_CONFIG_DIR").filter(|_| file.is_none());
+    let dir = arguments.common.config_dir.clone().or(salt_dir);
+    if file.is_some() || dir.is_some() {
+        return Configured::read(file.as_deref(), dir.as_deref());
+    }
+
+    let is_local = arguments.local || !arguments.pillar_root.is_empty();
+    let (configured, warning) =
+        Configured::for_salt_call(is_local && arguments.file_root.is_empty());
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+    configured
+}
+
+/// Parses `words` again, with the output options of Salt's configuration as defaults.
+fn with_configured_output(words: &[OsString], options: &Map) -> Result<Arguments, MinionCliError> {
+    let mut defaults = Vec::new();
+    for (key, value) in options {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        match (key.as_str(), value) {
+            (_, Value::Null) => {}
+            ("output", _) => defaults.push(format!("--out={text}")),
+            ("state_output", _) => defaults.push(format!("--state-output={text}")),
+            ("state_verbose", _) => defaults.push(format!("--state-verbose={text}")),
+            ("state_output_diff", Value::Bool(true)) => defaults.push("--output-diff".into()),
+            ("state_output_pct", Value::Bool(true)) => defaults.push("--state-output-pct".into()),
+            ("state_compress_ids", Value::Bool(true)) => {
+                defaults.push("--state-compress-ids".into());
+            }
+            ("color", Value::Bool(false)) => defaults.push("--no-color".into()),
+            _ => {}
+        }
+    }
+
+    let mut words = words.iter().cloned();
+    let program = words.next();
+    let words = program.into_iter().chain(defaults.into_iter().map(OsString::from)).chain(words);
+    Arguments::try_parse_from(words).map_err(|error| {
+        let cause = error.to_string();
+        MinionCliError::config(format!(
+            "an output option in Salt's configuration is not supported ({}); change it",
+            cause.lines().next().unwrap_or_default().trim_start_matches("error: ")
+        ))
+    })
+}
+
+/// Returns the absolute paths of the directories that `flag` names. Fails if one cannot be read.
+fn roots(flag: &str, dirs: &[PathBuf]) -> Result<Vec<PathBuf>, MinionCliError> {
+    let absolute = |dir: &PathBuf| {
+        if dir == Path::new(PILLAR_ROOT_DEFAULT) && !dir.exists() {
+            return Ok(dir.clone());
+        }
+        std::fs::read_dir(dir).and_then(|_| std::path::absolute(dir)).map_err(|error| {
+            usage(format!("invalid {flag} {}: {error}; name a directory", dir.display()))
+        })
+    };
+    dirs.iter().map(absolute).collect()
+}
+
+/// Converts a Salt log level into a `tracing` filter. Fails if Salt has no such level.
+fn log_level(level: &str) -> Result<&'static str, MinionCliError> {
+    match level {
+        "quiet" => Ok("off"),
+        "error" | "critical" | "fatal" => Ok("error"),
+        "warning" | "warn" => Ok("warn"),
+        "info" | "profile" => Ok("info"),
+        "debug" | "trace" | "garbage" | "all" => Ok("debug"),
+        _ => Err(usage(format!(
+            "invalid --log-level {level:?}; use quiet, error, warning, info or debug"
+        ))),
+    }
+}
+
+fn usage(message: impl Into<String>) -> MinionCliError {
+    MinionCliError { message: message.into(), code: EXIT_USAGE }
+}

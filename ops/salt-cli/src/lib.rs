@@ -1,0 +1,15 @@
+//! The options and the outputters of Salt's command-line programs.
+//!
+//! `saltern` acts as `salt`, `salt-key`, `salt-run` and `salt-cp`, and `saltern-minion` acts as
+//! `salt-call`. This crate holds what the two share, so that neither has to link the other. It
+//! parses command lines and formats values, and runs nothing.
+
+pub mod form;
+pub mod highstate;
+pub mod json;
+pub mod ndjson;
+pub mod nested;
+pub mod options;
+pub mod salt_call;
+pub mod style;
+pub mod yaml;

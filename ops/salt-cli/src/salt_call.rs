@@ -1,0 +1,117 @@
+//! The command line of `salt-call FUNCTION …`, which `saltern-minion` runs.
+
+use crate::options::{CommonOptions, TOO_MANY_DOC_NAMES, UnsupportedFlag};
+use saltern_wire::{Value, catalog};
+use std::path::PathBuf;
+
+/// The flags of `salt-call` that Saltern does not support.
+pub const REFUSED: &[UnsupportedFlag] = &[
+    UnsupportedFlag {
+        flags: &["-m", "--module-dirs", "--states-dir"],
+        instead: "functions are built into the program, so there are no module directories; \
+                  remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--return", "--metadata", "--set-metadata"],
+        instead: "local calls are not recorded; remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--master"],
+        instead: "the running minion chooses the master; remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--refresh-grains-cache", "--skip-grains"],
+        instead: "grains are collected again for every call; remove the option",
+    },
+    UnsupportedFlag {
+        flags: &["--no-return-event"],
+        instead: "local calls never send a return event; remove the option",
+    },
+];
+
+/// The arguments of `salt-call`.
+#[derive(Debug, Clone, clap::Parser)]
+#[command(
+    name = "salt-call",
+    version,
+    allow_negative_numbers = true,
+    args_override_self = true,
+    override_usage = "salt-call [options] <function> [arguments]",
+    about = "Salt-compatible command that runs a function on this machine",
+    after_help = "Example:\n  salt-call grains.item os osrelease --out=json"
+)]
+pub struct Arguments {
+    /// The function to run, as module.function
+    #[arg(required_unless_present_any = ["doc", "grains"])]
+    pub function: Option<String>,
+    /// The arguments of the function; NAME=VALUE passes a keyword argument
+    pub arguments: Vec<String>,
+    /// Do not contact a master; use this host's file_roots and pillar_roots
+    #[arg(long)]
+    pub local: bool,
+    /// This machine's minion id
+    #[arg(long, value_name = "ID")]
+    pub id: Option<String>,
+    /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
+    #[arg(long, value_name = "DIR")]
+    pub file_root: Vec<PathBuf>,
+    /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
+    #[arg(long, value_name = "DIR")]
+    pub pillar_root: Vec<PathBuf>,
+    /// Show the documentation of a function or module, or of all functions
+    #[arg(short, long, visible_alias = "documentation")]
+    pub doc: bool,
+    /// Show the grains
+    #[arg(short, long, conflicts_with_all = ["function", "doc"])]
+    pub grains: bool,
+    /// Accepted for compatibility with scripts. In Salt it limits the wait for the master's
+    /// authentication, which the running minion has already done
+    #[arg(short, long, value_name = "SECONDS")]
+    pub timeout: Option<u64>,
+    /// If the function fails, exit with its retcode instead of 1
+    #[arg(long)]
+    pub retcode_passthrough: bool,
+    /// The options that all of Salt's programs have.
+    #[command(flatten)]
+    pub common: CommonOptions,
+}
+
+impl Arguments {
+    /// Returns the name that was given if it lacks a function, as in `salt-call test`. Salt then
+    /// lists the functions that begin with it.
+    pub fn missing_function(&self) -> Option<&str> {
+        self.function.as_deref().filter(|name| !self.doc && !name.contains('.'))
+    }
+
+    /// Returns the function to run and its arguments.
+    ///
+    /// Fails with a message if `--doc` has more than one name.
+    pub fn call(&self) -> Result<(String, Vec<String>), &'static str> {
+        let function = self.function.clone().unwrap_or_default();
+        if self.grains {
+            Ok(("grains.items".into(), Vec::new()))
+        } else if self.missing_function().is_some() {
+            Ok(("sys.doc".into(), vec![format!("{function}*")]))
+        } else if !self.doc {
+            Ok((function, self.arguments.clone()))
+        } else if self.arguments.is_empty() {
+            // As in Salt, the name is a prefix.
+            Ok(("sys.doc".into(), vec![format!("{function}*")]))
+        } else {
+            Err(TOO_MANY_DOC_NAMES)
+        }
+    }
+}
+
+/// Returns a hint about the Salt bridge if `value` is Salt's message for an unknown `function`, and
+/// that function is not built in. Returns `None` for any other return.
+pub fn bridge_hint(function: &str, value: &Value) -> Option<String> {
+    let is_unavailable = *value == format!("'{function}' is not available.");
+    (is_unavailable && catalog::find(function).is_none()).then(|| {
+        format!(
+            "{function} is not built in. Check the name. If it is a function of Salt or of your \
+             _modules directory, the minion needs Salt installed and `salt_bridge: true` in \
+             minion.yaml."
+        )
+    })
+}
