@@ -87,6 +87,9 @@ impl Engine {
         if entry.name != "pillar.filter_by" && !entry.name.starts_with("slsutil.") {
             self.apply_call_options(&args)?;
         }
+        if matches!(entry.name, "pillar.items" | "pillar.data") && args.rest().is_empty() {
+            self.choose_environment_of_pillar_items(&args)?;
+        }
         if let Some(result) = modules::limits::divert(&self.host, call) {
             return result;
         }
@@ -127,6 +130,18 @@ impl Engine {
                 Ok(returned)
             }
         }
+    }
+
+    /// Applies Salt's rule for `pillar.items`: `saltenv` selects the pillar environment only if the
+    /// minion itself has `pillarenv_from_saltenv`, and not because of the cluster's setting.
+    fn choose_environment_of_pillar_items(&self, args: &Args) -> Result<(), ArgumentError> {
+        let follows_saltenv = self.run_context.option("pillarenv_from_saltenv") == true;
+        let mut options = self.run_context.options.borrow_mut();
+        let saltenv = options.insert("saltenv".into(), Value::Null).unwrap_or_default();
+        if follows_saltenv && args.text("pillarenv")?.is_none() {
+            options.insert("pillarenv".into(), saltenv);
+        }
+        Ok(())
     }
 
     /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard`, `mock` and `pillar` arguments
