@@ -42,6 +42,27 @@ async fn node_groups_mean_the_same_in_targets_top_files_and_the_mine() -> anyhow
         ensure!(mine.contains(member) && !mine.contains(other), "{mine}");
     }
 
+    check_options_reach_the_states(&shell)
+}
+
+/// Checks that the cluster's other options for states reach the minions, as its node groups do.
+fn check_options_reach_the_states(shell: &Shell) -> anyhow::Result<()> {
+    shell.run(
+        "cd $LAB && echo 'base: {\"*\": [two]}' > states/other.sls \
+         && echo '{first: test.fail_without_changes, second: test.nop}' > states/two.sls \
+         && saltern files push states && saltern config set state_top other.sls \
+         && saltern config set failhard true && saltern config set renderer 'jinja|yaml|gpg'",
+    )?;
+
+    for (arguments, count) in [("", "1"), ("failhard=False", "2")] {
+        let ran = shell.run(&format!(
+            "(salt minion-1 state.apply {arguments} || true) | grep -c 'ID: [fs]'"
+        ))?;
+        ensure!(ran == count, "{ran} states ran with `{arguments}`");
+    }
+
+    let unknown_strategy = "saltern config set top_file_merging_strategy newest";
+    shell.check_output(unknown_strategy, 64, &["use one of merge, merge_all, same"])?;
     Ok(())
 }
 

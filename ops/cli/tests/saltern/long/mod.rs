@@ -2,5 +2,6 @@
 //! `ops/test` runs a selection of those listed in `jepsen/optional-tests.txt`.
 
 mod bridge;
+mod installations;
 mod machine;
 mod targets;
