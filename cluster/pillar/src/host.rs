@@ -129,7 +129,14 @@ impl RenderHost {
     /// Returns the `opts` that templates see: the configured options plus those of this rendering.
     fn options(&self) -> Map {
         let Self { master, inputs, .. } = self;
-        let mut options = inputs.options.clone();
+
+        // `salt_options` may hold passwords, so only templates that can read its file see it.
+        let mut options = if master.config.host_access {
+            master.config.bridge.options.clone()
+        } else {
+            Map::new()
+        };
+        options.extend(inputs.options.clone());
         options.insert("id".into(), inputs.minion.as_str().into());
         options.insert("pillarenv".into(), inputs.environment.clone().into());
         options.insert("nodegroups".into(), inputs.nodegroups.definitions().clone().into());

@@ -4,6 +4,7 @@
 
 mod call;
 mod check_config;
+mod import;
 mod salt_call;
 mod tree;
 mod watchdog;
@@ -48,7 +49,10 @@ const EXIT_CONFIG: u8 = 78;
 /// The exit codes of `saltern-minion`, for the help and the reference.
 pub const EXIT_CODES: ExitCodes = &[
     (0, "Success, or the minion was stopped."),
-    (1, "The function of `call` failed, or another error occurred."),
+    (
+        1,
+        "The function of `call` failed, `import` found unsupported keys, or another error occurred.",
+    ),
     (EXIT_USAGE, "The command line is invalid."),
     (EXIT_SOFTWARE, "The minion had an internal error."),
     (
@@ -105,6 +109,12 @@ enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
     },
+    /// Convert the configuration of a Salt minion to minion.yaml
+    ///
+    /// The minion keeps its id, its static grains and its options. The command lists what became of
+    /// each key, and exits with 1 if one is unsupported. It changes nothing in Salt's directory.
+    #[command(after_help = "Examples:\n  saltern-minion import\n  saltern-minion import --dry-run")]
+    Import(import::ImportArgs),
     /// Assess or test a state tree (used internally by `saltern assess` and `saltern state test`)
     #[command(hide = true)]
     Tree(tree::TreeArgs),
@@ -238,6 +248,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         Command::Run { settings } => settings.load().and_then(run),
         Command::Call(arguments) => call::run(arguments),
         Command::CheckConfig { settings } => check_config::run(settings),
+        Command::Import(arguments) => import::run(arguments),
         Command::Tree(arguments) => tree::run(arguments),
         Command::Fingerprint { settings } => {
             settings.load().and_then(|config| print_fingerprint(&config))

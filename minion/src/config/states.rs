@@ -2,7 +2,7 @@
 
 use super::keys::{MinionKeys, OneOrMany};
 use super::{SESSION_PORT_DEFAULT, salt};
-use saltern_sls::data::from_json;
+use saltern_config_loader::salt::{Handling, Role, classify, is_default};
 use saltern_states::StateSettings;
 use saltern_wire::io::Address;
 use saltern_wire::target::NodeGroups;
@@ -11,46 +11,18 @@ use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The options of Salt's minion and state engine that Saltern does not implement. They must not be
-/// switched on in `salt_options`, because nothing would obey them.
-const UNSUPPORTED_OPTIONS: [&str; 15] = [
-    "beacons",
-    "disable_modules",
-    "disable_states",
-    "lock_saltenv",
-    "master_tops_first",
-    "module_executors",
-    "renderer_blacklist",
-    "renderer_whitelist",
-    "return",
-    "schedule",
-    "snapper_states",
-    "state_events",
-    "sudo_user",
-    "whitelist_modules",
-    "whitelist_state_modules",
-];
-
-/// Returns the name of the first of Salt's `options` whose value Saltern would not obey.
-fn unsupported_option(options: &Map) -> Option<&String> {
-    let is_unsupported = |name: &str, value: &Value| match name {
-        "mine_enabled" | "autoload_dynamic_modules" => *value == false,
-        _ => UNSUPPORTED_OPTIONS.contains(&name) && from_json(value, false).is_true(),
-    };
-    options.iter().find(|(name, value)| is_unsupported(name, value)).map(|(name, _)| name)
+/// Fails if one of `options` is a key of Salt with a value that nothing would obey.
+fn check_salt_options(options: &Map) -> Result<(), String> {
+    for (name, value) in options {
+        if let Some(row) = classify(Role::Minion, name)
+            && row.handling == Handling::Unsupported
+            && !is_default(Role::Minion, name, value)
+        {
+            return Err(format!("the option `{name}` is not supported: {}", row.consequence));
+        }
+    }
+    Ok(())
 }
-
-/// Salt's options that change how grains and pillar are collected and that Saltern does not obey,
-/// each with the truth of its default.
-const FIXED_SALT_OPTIONS: [(&str, bool); 7] = [
-    ("append_domain", false),
-    ("enable_fqdns_grains", false),
-    ("enable_gpu_grains", true),
-    ("enable_lspci", true),
-    ("grain_opts", false),
-    ("grains_blacklist", false),
-    ("grains_deep_merge", false),
-];
 
 /// Builds the settings for state runs from the configuration `keys`.
 ///
@@ -68,29 +40,11 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         return Err(("state_root", format!("{root:?} is not an absolute path")));
     }
 
-    let cmd_safe = keys.salt_options.as_ref().and_then(|options| options.get("cmd_safe"));
-    if cmd_safe.is_some_and(|value| *value == false) {
-        return Err((
-            "salt_options",
-            "`cmd_safe: false` is not supported; remove it, and pass python_shell=True in the \
-             calls that need a shell"
-                .into(),
-        ));
-    }
-
     let nodegroups = NodeGroups::from(keys.nodegroups.clone().unwrap_or_default());
     nodegroups.check().map_err(|error| ("nodegroups", error.to_string()))?;
 
-    if let Some(name) = keys.salt_options.as_ref().and_then(unsupported_option) {
-        return Err(("salt_options", format!("the option `{name}` is not supported; remove it")));
-    }
-
-    let is_requested = |(key, default): &&(&str, bool)| {
-        let value = keys.salt_options.as_ref().and_then(|options| options.get(*key));
-        value.is_some_and(|value| crate::modules::python::is_true(value) != *default)
-    };
-    if let Some((key, _)) = FIXED_SALT_OPTIONS.iter().find(is_requested) {
-        return Err(("salt_options", format!("Salt's option {key} is not supported; remove it")));
+    if let Some(options) = &keys.salt_options {
+        check_salt_options(options).map_err(|reason| ("salt_options", reason))?;
     }
 
     // An invalid address is reported together with the other masters.

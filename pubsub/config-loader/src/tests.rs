@@ -1,6 +1,6 @@
 //! Tests of the loader, with the keys of a made-up program.
 
-use crate::{ConfigLoadError, Schema, load, read_flags};
+use crate::{ConfigLoadError, Schema, load, read_flags, salt, unknown};
 use serde::Deserialize;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -108,7 +108,7 @@ fn unknown_keys_of_all_files_are_reported_together() {
 #[test]
 fn the_advice_is_to_remove_a_key_only_if_it_is_not_needed() {
     for row in salt::ROWS.iter().filter(|row| row.roles.contains(&ServerKeys::ROLE)) {
-        for name in row.names() {
+        for name in row.names().filter(|name| !name.contains('*')) {
             let advice = unknown::explain::<ServerKeys>(name);
 
             let is_not_needed = row.handling == salt::Handling::NotNeeded;

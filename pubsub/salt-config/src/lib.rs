@@ -1,7 +1,7 @@
 //! Reads the configuration of a Salt master or minion, and converts it to Saltern's.
 //!
 //! ```text
-//!   /etc/salt ── read ──▶ SaltConfig ── convert ──▶ Conversion ── write ──▶ master.yaml, Report
+//!   /etc/salt ── read ──▶ SaltConfig ── convert ──▶ Conversion ── Import ──▶ files and a report
 //! ```
 //!
 //! [`read()`] follows Salt's rules for includes, merging and YAML. [`convert()`] follows the table
@@ -13,8 +13,13 @@
 
 mod convert;
 mod glob;
+mod import;
 mod read;
 
 pub use convert::{Check, Class, Conversion, Finding, Secret, SecretValue, convert};
+pub use import::{Import, ImportError, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT};
 pub use read::{DIR_DEFAULT, ReadError, SaltConfig, read};
 pub use saltern_config_loader::salt::Role;
+
+#[cfg(test)]
+mod tests;

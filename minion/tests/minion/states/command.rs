@@ -453,7 +453,7 @@ fn the_option_that_gives_every_command_a_shell_is_refused() {
     sandbox.assert_fails(
         "test.ping",
         78,
-        &["`cmd_safe: false` is not supported; remove it, and pass python_shell=True"],
+        &["the option `cmd_safe` is not supported", "pass python_shell=True"],
     );
 }
 

@@ -79,7 +79,7 @@ fn options_and_arguments_that_nothing_obeys_are_refused() {
     for (name, value) in [("whitelist_modules", "[test]"), ("master_tops_first", "true")] {
         let sandbox = sandbox_with(&format!("salt_options: {{{name}: {value}}}"), "");
         let option = format!("the option `{name}`");
-        sandbox.assert_fails("test.ping", 78, &[&option, "is not supported; remove it"]);
+        sandbox.assert_fails("test.ping", 78, &[&option, "is not supported: "]);
     }
 
     let sandbox = sandbox_with("salt_options: {whitelist_modules: []}", "");

@@ -118,7 +118,7 @@ fn an_option_that_would_change_the_grains_is_refused() {
     let sandbox = StateSandbox::new(&[]);
     sandbox.write("minion.yaml", "salt_options: {grains_blacklist: [os]}");
 
-    let message = "Salt's option grains_blacklist is not supported; remove it";
+    let message = "the option `grains_blacklist` is not supported: the minion collects its grains";
     sandbox.assert_fails("test.ping", 78, &[message]);
 }
 

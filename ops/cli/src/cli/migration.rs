@@ -210,11 +210,11 @@ impl RenderOptions {
 
 /// Runs `command`, an invocation of `saltern-minion`, and parses its standard output as JSON.
 ///
-/// Returns `Ok(Err(exit_code))` if the program exits with an error. It has then already printed the
-/// reason to standard error.
+/// Returns `Ok(Err(exit_code))` if the program exits with an error and without output. It has then
+/// already printed the reason to standard error.
 ///
 /// Fails with `Input` if the program cannot be started or its output cannot be parsed.
-async fn run_and_parse<T: DeserializeOwned>(
+pub(super) async fn run_and_parse<T: DeserializeOwned>(
     mut command: Command,
 ) -> Result<Result<T, u8>, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::Input {
@@ -228,7 +228,7 @@ async fn run_and_parse<T: DeserializeOwned>(
     let output = async { command.spawn()?.wait_with_output().await }
         .await
         .map_err(|error| unusable(&error))?;
-    if !output.status.success() {
+    if !output.status.success() && output.stdout.is_empty() {
         let code = output.status.code().and_then(|code| u8::try_from(code).ok());
         return Ok(Err(code.unwrap_or(EXIT_INTERNAL)));
     }

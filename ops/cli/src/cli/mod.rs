@@ -31,6 +31,7 @@ pub(crate) mod follow;
 mod freeze;
 mod global;
 mod history;
+mod import;
 pub(crate) mod job;
 mod key;
 mod live;
@@ -79,6 +80,8 @@ pub const EXIT_INPUT: u8 = 66;
 pub const EXIT_UNREACHABLE: u8 = 69;
 /// The exit code when the caller lacks permission.
 pub const EXIT_DENIED: u8 = 77;
+/// The exit code when a configuration cannot be imported.
+pub const EXIT_CONFIG: u8 = 78;
 /// The exit code when the output cannot be written.
 pub const EXIT_OUTPUT: u8 = 74;
 /// The exit code for an internal error that the caller did not cause.
@@ -101,6 +104,7 @@ pub const EXIT_CODES: ExitCodes = &[
     (EXIT_OUTPUT, "The output cannot be written."),
     (75, "There is no quorum, the master is busy, or the result of a write is unknown. Try again."),
     (EXIT_DENIED, "Authentication failed, or you do not have permission."),
+    (EXIT_CONFIG, "Salt's configuration cannot be read or imported."),
 ];
 
 /// The examples at the end of `saltern --help`.
@@ -137,6 +141,8 @@ enum Command {
     Snapshot(snapshot::SnapshotCommand),
     /// Check the cluster and this machine for problems, and suggest fixes
     Doctor(doctor::DoctorArguments),
+    /// Convert the configuration of a Salt master or minion
+    Import(import::ImportArguments),
     /// Report how well a Salt state tree would work in Saltern, without applying it
     Assess(migration::AssessArguments),
     /// Test a state tree on this machine
@@ -259,6 +265,9 @@ pub enum CliError {
     /// The operator declined the confirmation prompt.
     #[error("cancelled; nothing was changed")]
     Declined,
+    /// Salt's configuration cannot be read or imported.
+    #[error(transparent)]
+    Import(#[from] saltern_salt_config::ImportError),
     /// The demo failed.
     #[error("{0:#}")]
     Demo(anyhow::Error),
@@ -277,6 +286,7 @@ impl CliError {
             Self::Output(_) => EXIT_OUTPUT,
             Self::Input { .. } => EXIT_INPUT,
             Self::Archive { .. } => EXIT_DATA,
+            Self::Import(_) => EXIT_CONFIG,
             Self::Interrupted(code) => *code,
             Self::Declined | Self::Demo(_) => 1,
         }
@@ -291,6 +301,7 @@ impl CliError {
             | Self::Output(_)
             | Self::Input { .. }
             | Self::Archive { .. }
+            | Self::Import(_)
             | Self::Interrupted(_)
             | Self::Declined
             | Self::Demo(_) => None,
@@ -405,6 +416,7 @@ impl Command {
                 crate::demo::run(arguments, global.output).await.map_err(CliError::Demo)
             }
             Self::Doctor(arguments) => doctor::run(arguments, global, entropy, screen).await,
+            Self::Import(arguments) => import::run(arguments, screen).await,
             Self::Assess(arguments) => migration::assess(arguments, screen).await,
             Self::State(command) => migration::state(command, screen).await,
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,

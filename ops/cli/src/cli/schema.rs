@@ -55,6 +55,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
         ("files-log", list::<FileRevision>()),
         ("files-push", single::<PushResult>()),
         ("freezes", list::<saltern_wire::freeze::FreezeView>()),
+        ("import", list::<saltern_salt_config::ImportReport>()),
         ("job-active", with_lines::<JobPage, JobSummary>()),
         ("job-list", with_lines::<JobPage, JobSummary>()),
         ("job-show", single::<JobView>()),

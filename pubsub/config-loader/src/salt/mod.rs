@@ -50,7 +50,8 @@ pub struct Row {
     pub roles: &'static [Role],
     /// What becomes of the keys.
     pub handling: Handling,
-    /// The names of the keys, separated by white space. A glob stands for all keys of a feature.
+    /// The names of the keys, separated by white space. A glob stands for the keys of stock Salt
+    /// that it matches, and never for an operator's own key such as `cluster_name`.
     pub keys: &'static str,
     /// The consequence for the operator, as a clause in lower case.
     pub consequence: &'static str,
@@ -74,6 +75,14 @@ impl Role {
         match self {
             Self::Master => "master",
             Self::Minion => "minion",
+        }
+    }
+
+    /// Returns the recorded keys of stock Salt for this role, with their defaults.
+    pub fn defaults(self) -> &'static Map {
+        match self {
+            Self::Master => &stock_keys().master,
+            Self::Minion => &stock_keys().minion,
         }
     }
 
@@ -112,7 +121,10 @@ pub fn stock_keys() -> &'static StockKeys {
 /// Returns `None` if Salt's `role` does not read the key itself. Modules and templates may.
 pub fn classify(role: Role, key: &str) -> Option<&'static Row> {
     let rows = || ROWS.iter().filter(move |row| row.roles.contains(&role));
-    let is_matching_glob = |name: &str| name.contains('*') && Glob::new(name).matches(key);
+    let is_stock =
+        role.defaults().contains_key(key) || stock_keys().other.iter().any(|own| own == key);
+    let is_matching_glob =
+        |name: &str| is_stock && name.contains('*') && Glob::new(name).matches(key);
     rows()
         .find(|row| row.names().any(|name| name == key))
         .or_else(|| rows().find(|row| row.names().any(is_matching_glob)))
@@ -125,11 +137,7 @@ pub fn is_default(role: Role, key: &str, value: &Value) -> bool {
         return *value == true;
     }
 
-    let defaults = match role {
-        Role::Master => &stock_keys().master,
-        Role::Minion => &stock_keys().minion,
-    };
-    let default = defaults.get(key).unwrap_or(&Value::Null);
+    let default = role.defaults().get(key).unwrap_or(&Value::Null);
     let is_same_number = value.is_number() && value.as_f64() == default.as_f64();
     value == default || is_same_number || (!is_true(value) && !is_true(default))
 }
@@ -186,7 +194,7 @@ mod tests {
 
         assert_eq!(handling("hgfs_remotes"), Some(Handling::Unsupported));
         assert_eq!(handling("hgfs_update_interval"), Some(Handling::NotNeeded));
-        assert_eq!(handling("datacentre"), None);
+        assert_eq!(handling("cluster_name"), None);
     }
 
     #[test]

@@ -11,13 +11,18 @@ const MINION: &[Role] = &[Role::Minion];
 const BOTH: &[Role] = &[Role::Master, Role::Minion];
 
 /// The classification of Salt's keys, grouped by subject.
-pub const ROWS: &[Row] = &[
+pub static ROWS: &[Row] = &[
     // Identity and grains
-    row(MINION, Same, "id", "the minion keeps its id"),
+    row(
+        MINION,
+        Same,
+        "id append_domain minion_id_caching minion_id_lowercase minion_id_remove_domain",
+        "the minion keeps its id",
+    ),
     row(
         MINION,
         Rewritten,
-        "append_domain minion_id_caching minion_id_lowercase minion_id_remove_domain id_function",
+        "id_function",
         "set `id` to the id that this option gives the minion in Salt",
     ),
     row(
@@ -97,7 +102,7 @@ pub const ROWS: &[Row] = &[
         NotNeeded,
         "transport ipv6 ipc_mode ipc_write_buffer sock_pool_size tcp_keepalive tcp_keepalive_cnt \
          tcp_keepalive_idle tcp_keepalive_intvl zmq_filtering zmq_monitor cache_sreqs \
-         max_event_size file_buffer_size salt_cp_chunk_size serial",
+         max_event_size file_buffer_size salt_cp_chunk_size",
         "Saltern has its own transport, which works over IPv4 and IPv6 without tuning",
     ),
     row(
@@ -239,11 +244,17 @@ pub const ROWS: &[Row] = &[
          returns",
     ),
     row(
+        MASTER,
+        NotNeeded,
+        "timeout gather_job_timeout show_jid show_timeout cli_summary color output",
+        "it only affects how commands wait and print, which their flags control",
+    ),
+    row(
         BOTH,
         NotNeeded,
-        "timeout gather_job_timeout show_jid show_timeout cli_summary color output state_output \
-         state_output_diff state_output_pct state_output_profile state_verbose state_compress_ids",
-        "it only affects how commands wait and print, which their flags control",
+        "state_output state_output_diff state_output_pct state_output_profile state_verbose \
+         state_compress_ids",
+        "it only affects how commands print states, which their flags control",
     ),
     row(
         BOTH,
@@ -278,24 +289,30 @@ pub const ROWS: &[Row] = &[
     row(
         MINION,
         Same,
-        "saltenv pillarenv failhard test state_aggregate nodegroups jinja_env jinja_sls_env \
-         allow_undefined startup_states sls_list top_file",
+        "saltenv pillarenv failhard pillarenv_from_saltenv test state_aggregate allow_undefined \
+         startup_states sls_list top_file",
         "state runs use the same setting",
+    ),
+    row(
+        MINION,
+        Same,
+        "state_top state_top_saltenv top_file_merging_strategy env_order default_top \
+         state_auto_order jinja_lstrip_blocks jinja_trim_blocks renderer nodegroups jinja_env \
+         jinja_sls_env",
+        "local runs use it; as in Salt, the master's value applies to other runs",
     ),
     row(MINION, Rewritten, "environment", "use `saltenv` instead"),
     row(
         MINION,
         SaltOption,
-        "state_top state_top_saltenv top_file_merging_strategy env_order default_top \
-         state_auto_order jinja_lstrip_blocks jinja_trim_blocks renderer pillarenv_from_saltenv \
-         state_queue state_max_parallel disabled_requisites global_state_conditions backup_mode \
+        "state_queue state_max_parallel disabled_requisites global_state_conditions backup_mode \
          hash_type pillar_mask_output features use_superseded",
         "state runs and functions read it as in Salt",
     ),
     row(
         MASTER,
         Unsupported,
-        "saltenv environment pillarenv test",
+        "saltenv environment test",
         "masters have no default for this setting; set it on the minions, or pass it to each \
          command",
     ),
@@ -329,7 +346,7 @@ pub const ROWS: &[Row] = &[
     row(
         MASTER,
         NotNeeded,
-        "state_max_parallel file_client local master_roots pillar_version search",
+        "state_max_parallel file_client local master_roots pillar_version search serial",
         "it has no effect on what Salt's minions get from their master",
     ),
     // Modules
@@ -507,7 +524,7 @@ pub const ROWS: &[Row] = &[
     row(
         MASTER,
         Same,
-        "pillarenv_from_saltenv pillar_safe_render_error",
+        "pillarenv pillarenv_from_saltenv pillar_safe_render_error",
         "pillar is rendered as in Salt",
     ),
     row(
@@ -578,7 +595,7 @@ pub const ROWS: &[Row] = &[
         BOTH,
         Unsupported,
         "reactor",
-        "reactors do not run; a program can follow `saltern events` instead",
+        "reactors do not run; a program can follow `saltern event watch` instead",
     ),
     row(
         BOTH,
@@ -617,9 +634,10 @@ pub const ROWS: &[Row] = &[
         Unsupported,
         "external_auth publisher_acl publisher_acl_blacklist client_acl client_acl_blacklist \
          client_acl_verify permissive_acl sudo_acl eauth_acl_module django_auth_path \
-         django_auth_settings token_expire token_expire_user_override username password",
+         django_auth_settings token_expire token_expire_user_override",
         "these logins and permissions do not apply; grant access with `saltern token create`",
     ),
+    row(MINION, SaltOption, "username password", "modules and templates read it as in Salt"),
     row(
         MASTER,
         NotNeeded,
@@ -663,7 +681,7 @@ pub const ROWS: &[Row] = &[
     row(
         BOTH,
         Unsupported,
-        "proxy add_proxymodule_to_opts proxy_always_alive proxy_deep_merge_pillar_in_opts \
+        "add_proxymodule_to_opts proxy_always_alive proxy_deep_merge_pillar_in_opts \
          proxy_keep_alive proxy_keep_alive_interval proxy_merge_grains_in_module \
          proxy_merge_pillar_in_opts proxy_merge_pillar_in_opts_strategy proxy_mines_pillar \
          resource_pillar_key",

@@ -6,10 +6,6 @@ use saltern_config_loader::salt::is_true;
 use saltern_wire::{Map, Value};
 use std::net::Ipv6Addr;
 
-/// The options with which Salt computes an id that is neither configured nor cached.
-const ID_OPTIONS: [&str; 4] =
-    ["append_domain", "id_function", "minion_id_lowercase", "minion_id_remove_domain"];
-
 impl Converter<'_> {
     /// Returns the value of a minion's `key` in Saltern, or `None` if it is not set there under its
     /// own name.
@@ -18,7 +14,7 @@ impl Converter<'_> {
             // `complete_minion` combines these keys with others.
             "id" | "grains" | "master" => {}
             "master_port" => self.report(key, Class::Converted, "it is part of `master`"),
-            _ if key == "minion_id_caching" || ID_OPTIONS.contains(&key) => {
+            "id_function" => {
                 self.report(key, Class::Converted, "the minion keeps the id that it has in Salt");
             }
 
@@ -84,25 +80,18 @@ impl Converter<'_> {
         }
     }
 
-    /// Sets `id` to the id that the minion has in Salt, if its files determine that.
+    /// Sets `id` if Salt's files have one. As in Salt, the minion then applies `append_domain`.
     fn convert_id(&mut self) {
         let salt = self.salt;
         let configured = salt.options.get("id").filter(|id| !id.is_null() && **id != "");
-        let Some(mut id) = configured.map(to_text).or_else(|| salt.cached_id.clone()) else {
-            for key in ID_OPTIONS.into_iter().filter(|key| is_true(salt.get(key))) {
-                let consequence = "Salt has not saved the minion's id, so it gets the host's full \
-                                   name; set `id` to the id that it has in Salt";
-                self.report(key, Class::Unsupported, consequence);
+        let Some(id) = configured.map(to_text).or_else(|| salt.cached_id.clone()) else {
+            if is_true(salt.get("id_function")) {
+                let consequence = "the function is not called, and Salt has not saved its result; \
+                                   set `id` to the id that the minion has in Salt";
+                self.report("id_function", Class::Unsupported, consequence);
             }
             return;
         };
-
-        if let Some(domain) = salt.get("append_domain").as_str()
-            && !id.ends_with(domain)
-            && !id.ends_with('.')
-        {
-            id = format!("{id}.{domain}");
-        }
 
         if configured.is_none() {
             self.report_file("minion_id", "the minion keeps its id");

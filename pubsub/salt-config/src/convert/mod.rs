@@ -82,6 +82,7 @@ pub enum SecretValue {
 /// A conversion in progress.
 struct Converter<'a> {
     salt: &'a SaltConfig,
+    check: Check<'a>,
     entries: Vec<Entry>,
     findings: Vec<Finding>,
     secrets: Vec<Secret>,
@@ -103,7 +104,7 @@ struct Entry {
 /// targets of symbolic links.
 pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     let mut converter =
-        Converter { salt, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
+        Converter { salt, check, entries: Vec::new(), findings: Vec::new(), secrets: Vec::new() };
 
     for (key, value) in &salt.options {
         converter.convert_key(key, value);
@@ -114,7 +115,7 @@ pub fn convert(salt: &SaltConfig, check: Check<'_>) -> Conversion {
     }
     converter.convert_roots();
 
-    let keys = converter.accepted_keys(check);
+    let keys = converter.accepted_keys();
     let Converter { mut findings, secrets, .. } = converter;
     findings.sort_by(|a, b| (a.class, &a.key).cmp(&(b.class, &b.key)));
     Conversion { keys, findings, secrets }
@@ -132,6 +133,18 @@ impl Conversion {
     }
 }
 
+impl Class {
+    /// Returns the heading under which keys of this class are listed.
+    pub fn heading(self) -> &'static str {
+        match self {
+            Self::Converted => "Converted",
+            Self::Added => "Added",
+            Self::NotNeeded => "Not needed",
+            Self::Unsupported => "Unsupported",
+        }
+    }
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "`{}`: {}", self.key.escape_debug(), self.consequence)
@@ -143,6 +156,10 @@ impl Converter<'_> {
     fn convert_key(&mut self, key: &str, value: &Value) {
         let role = self.salt.role;
         let row = salt::classify(role, key);
+        if row.is_none() && self.convert_own_key(key, value) {
+            return;
+        }
+
         let handling = row.map_or(Handling::SaltOption, |row| row.handling);
         let consequence = row.map_or(
             "it is kept under `salt_options`, where modules and templates read it",
@@ -184,6 +201,33 @@ impl Converter<'_> {
                 }
             }
         }
+    }
+
+    /// Keeps `key` if it is one of Saltern's own, such as `ca_fingerprint`. Provisioning tools can
+    /// write such keys only into Salt's files.
+    ///
+    /// Returns whether the key is one of them. A name such as `region` may also be the operator's
+    /// own key, so it stays readable for templates.
+    fn convert_own_key(&mut self, key: &str, value: &Value) -> bool {
+        // A single word is too common a name to report a value that does not fit our key.
+        let probe = if key.contains('_') { Value::Null } else { value.clone() };
+        if (self.check)(&to_yaml(&Map::from_iter([(key.to_owned(), probe)]))).is_err() {
+            return false;
+        }
+
+        self.report(key, Class::Converted, "it is one of Saltern's own keys, and takes effect");
+        if key == "salt_options" {
+            for (name, value) in to_mapping(value) {
+                self.set_in("salt_options", &format!("{key}:{name}"), &name, value);
+            }
+            return true;
+        }
+
+        self.set(key, key, value.clone());
+        if self.salt.role == Role::Minion && key != "enrolment_token" {
+            self.set_in("salt_options", key, key, value.clone());
+        }
+        true
     }
 
     /// Returns the value that `key` has in Saltern's configuration, or `None` if the key does not
@@ -240,7 +284,8 @@ impl Converter<'_> {
     }
 
     /// Returns the keys that `check` accepts, and reports the others as unsupported.
-    fn accepted_keys(&mut self, check: Check<'_>) -> Map {
+    fn accepted_keys(&mut self) -> Map {
+        let check = self.check;
         let mut pending = std::mem::take(&mut self.entries);
         let all = pending.iter().fold(Map::new(), with_entry);
         if check(&to_yaml(&all)).is_ok() {

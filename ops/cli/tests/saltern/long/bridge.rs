@@ -15,7 +15,7 @@ pub(super) fn salt_python() -> String {
 
 /// Installs the given version of stock Salt if necessary, and returns the path of its Python
 /// interpreter.
-fn salt_python_for_version(version: &str) -> String {
+pub(super) fn salt_python_for_version(version: &str) -> String {
     let mut setup = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt/setup"));
     let output = setup.arg(version).output().expect("runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -4,4 +4,5 @@
 mod bridge;
 mod installations;
 mod machine;
+mod salt_keys;
 mod targets;

@@ -2,6 +2,7 @@
 //! trees that need the bridge to Salt's Python, `saltern assess`, `saltern state test`, and the
 //! restrictions of shadow mode.
 
+mod import;
 pub mod sandbox;
 mod verdict;
 

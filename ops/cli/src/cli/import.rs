@@ -1,0 +1,147 @@
+//! `saltern import`: converts the configuration of a Salt master or minion.
+//!
+//! A master's configuration is converted here. A minion's is converted by `saltern-minion import`,
+//! because only that program knows which keys it accepts.
+
+use super::CliError;
+use super::migration::{minion_program, run_and_parse};
+use crate::output::style::sanitize;
+use crate::output::table::Table;
+use crate::output::{Printable, Screen, document};
+use saltern_config::Config;
+use saltern_config_loader::parse_file;
+use saltern_salt_config::{
+    DIR_DEFAULT, Import, ImportOptions, ImportReport, OUTPUT_DIR_DEFAULT, Role,
+};
+use saltern_wire::Value;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::process::Command;
+
+/// The arguments of `saltern import`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+The command writes master.yaml, minion.yaml or both, and changes nothing in Salt's directory.
+On a host that has only the minion's package, run `saltern-minion import` instead.
+
+Examples:
+  saltern import --dry-run
+  saltern import /etc/salt --role master --output-dir ./saltern
+
+Exit codes:
+  0   no key is unsupported
+  1   the files were written, but the effect of some keys is lost
+  78  nothing was imported, because a file cannot be read, written or replaced")]
+pub struct ImportArguments {
+    /// Salt's configuration directory
+    #[arg(value_name = "DIR", default_value = DIR_DEFAULT)]
+    dir: PathBuf,
+    /// The directory for the new files
+    #[arg(long, value_name = "DIR", default_value = OUTPUT_DIR_DEFAULT)]
+    output_dir: PathBuf,
+    /// Import only the master's or only the minion's configuration [default: each that exists]
+    #[arg(long, value_parser = ["master", "minion"])]
+    role: Option<String>,
+    /// Replace existing files
+    #[arg(long)]
+    force: bool,
+    /// Only list the keys; do not write anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The reports about the master and the minion, as far as each was imported.
+struct Reports(Vec<ImportReport>);
+
+/// Runs `saltern import`, and returns 1 if a key is unsupported and otherwise 0. If
+/// `saltern-minion` exits with an error, returns that exit code.
+///
+/// Fails if the master's configuration cannot be imported, or `saltern-minion` cannot be run.
+pub async fn run(arguments: ImportArguments, screen: &mut Screen) -> Result<u8, CliError> {
+    let ImportArguments { dir, output_dir, role, force, dry_run } = arguments;
+    let options = ImportOptions { salt_dir: dir, output_dir, force, dry_run };
+
+    let is_wanted = |candidate: Role| match &role {
+        Some(name) => name == candidate.name(),
+        None => candidate.is_configured_in(&options.salt_dir),
+    };
+    let imports_minion = is_wanted(Role::Minion);
+
+    // Prepare the master's files first, so that a problem with either program writes nothing. If
+    // neither is configured, this reports the missing files.
+    let mut master = None;
+    if is_wanted(Role::Master) || !imports_minion {
+        master = Some(Import::prepare(Role::Master, &options, &check_master)?);
+    }
+
+    let mut reports = Vec::new();
+    if imports_minion {
+        match run_and_parse(minion_command(&options)).await {
+            Ok(Ok(report)) => reports.push(report),
+            Ok(Err(code)) => return Ok(code),
+            Err(error) => {
+                screen.note("To import only the master's configuration, pass --role master.")?;
+                return Err(error);
+            }
+        }
+    }
+    if let Some(master) = master {
+        reports.insert(0, master.write()?);
+    }
+
+    let has_unsupported_keys = reports.iter().any(|report| report.unsupported_count() > 0);
+    screen.show(&Reports(reports))?;
+    Ok(has_unsupported_keys.into())
+}
+
+/// Returns the configuration of a master whose only file has the content `text`.
+///
+/// Fails with the reason why the master would refuse that file.
+pub(super) fn load_master(text: &str) -> Result<Config, String> {
+    let keys = parse_file(Path::new("master.yaml"), text).map_err(|error| error.reason())?;
+    Config::from_keys(keys, "host").map_err(|error| error.to_string())
+}
+
+/// Returns the reason why a master would refuse a configuration file with the content `text`.
+pub(super) fn check_master(text: &str) -> Result<(), String> {
+    load_master(text).map(drop)
+}
+
+/// Builds the command `saltern-minion import` with the given `options`.
+fn minion_command(options: &ImportOptions) -> Command {
+    let mut command = Command::new(minion_program());
+    command.args(["import", "--json", "--output-dir"]).arg(&options.output_dir);
+    command.args(options.force.then_some("--force")).args(options.dry_run.then_some("--dry-run"));
+    command.arg("--").arg(&options.salt_dir).stdin(Stdio::null()).stdout(Stdio::piped());
+    command
+}
+
+impl Printable for Reports {
+    fn document(&self) -> Value {
+        document(&self.0)
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        self.0.iter().map(document).collect()
+    }
+
+    fn nested(&self) -> String {
+        let texts: Vec<String> = self.0.iter().map(ImportReport::to_text).collect();
+        texts.join("\n").lines().map(|line| sanitize(line) + "\n").collect()
+    }
+
+    fn table(&self) -> Table {
+        let mut table = Table::new(&["ROLE", "KEY", "CLASS", "CONSEQUENCE"]);
+        for report in &self.0 {
+            for finding in &report.keys {
+                table.row([
+                    report.role.clone(),
+                    finding.key.clone(),
+                    finding.class.heading().to_lowercase(),
+                    finding.consequence.clone(),
+                ]);
+            }
+        }
+        table
+    }
+}

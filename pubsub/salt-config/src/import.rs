@@ -1,0 +1,352 @@
+//! The work of `saltern import` for one program: writes the converted configuration, and reports
+//! what became of each key and what the operator does next.
+
+use crate::convert::{Check, Class, Conversion, Finding, SecretValue, convert};
+use crate::read::{ReadError, SaltConfig, read};
+use saltern_config_loader::salt::Role;
+use saltern_wire::text::plural;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+/// The directory in which Saltern's programs look for their configuration.
+pub const OUTPUT_DIR_DEFAULT: &str = "/etc/saltern";
+
+/// The keys of a master whose values may contain passwords.
+const SENSITIVE_KEYS: [&str; 3] = ["ext_pillar", "master_tops", "salt_options"];
+
+/// The choices of the operator.
+#[derive(Debug, Clone)]
+pub struct ImportOptions {
+    /// Salt's configuration directory.
+    pub salt_dir: PathBuf,
+    /// The directory for the new files, which is created if necessary.
+    pub output_dir: PathBuf,
+    /// Whether files with other content are replaced.
+    pub force: bool,
+    /// Whether nothing is written.
+    pub dry_run: bool,
+}
+
+/// An import that is ready to be written.
+#[derive(Debug)]
+pub struct Import {
+    files: Vec<OutputFile>,
+    report: ImportReport,
+}
+
+/// The result of importing the configuration of a master or a minion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImportReport {
+    /// The program that was configured: `master` or `minion`.
+    pub role: String,
+    /// Salt's configuration directory.
+    pub source: PathBuf,
+    /// The new files. The first is the configuration, and the others hold secrets.
+    pub files: Vec<PathBuf>,
+    /// Whether the files were written. False for a dry run.
+    pub written: bool,
+    /// What became of each key.
+    pub keys: Vec<Finding>,
+    /// What the operator still has to do, in order.
+    pub next_steps: Vec<String>,
+}
+
+/// The reason why an import failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// Salt's configuration cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+
+    /// Salt's directory has no files for the program.
+    #[error(
+        "{dir} has no configuration of a Salt {role}; name the directory that contains the file \
+         `{role}`"
+    )]
+    NotConfigured {
+        /// Salt's directory.
+        dir: PathBuf,
+        /// The program.
+        role: Role,
+    },
+
+    /// The output directory is inside Salt's.
+    #[error("the output directory {0} is inside Salt's configuration; choose another one")]
+    InsideSource(PathBuf),
+
+    /// A file with other content is in the way.
+    #[error(
+        "{0} exists and has other content; pass --force to replace it, or --output-dir to write \
+         elsewhere"
+    )]
+    Exists(PathBuf),
+
+    /// A new file cannot be written.
+    #[error("cannot write the imported configuration to {path}: {cause}")]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// The error of the operating system.
+        cause: io::Error,
+    },
+}
+
+#[derive(Debug)]
+struct OutputFile {
+    path: PathBuf,
+    text: String,
+    /// Whether only the owner may read the file.
+    is_private: bool,
+}
+
+impl Import {
+    /// Reads and converts the configuration of `role`, without writing anything.
+    ///
+    /// Fails if the configuration is missing or cannot be read. Unless this is a dry run, also
+    /// fails if writing would change Salt's directory, or replace a file without permission.
+    pub fn prepare(
+        role: Role,
+        options: &ImportOptions,
+        check: Check<'_>,
+    ) -> Result<Self, ImportError> {
+        let salt = read(&options.salt_dir, role)?;
+        if !role.is_configured_in(&salt.dir) {
+            return Err(ImportError::NotConfigured { dir: salt.dir, role });
+        }
+
+        let conversion = convert(&salt, check);
+        let files = output_files(&salt, &conversion, &options.output_dir);
+        if !options.dry_run {
+            if is_inside(&options.output_dir, &salt.dir) {
+                return Err(ImportError::InsideSource(options.output_dir.clone()));
+            }
+            for file in files.iter().filter(|_| !options.force) {
+                file.check_replaceable()?;
+            }
+        }
+
+        let next_steps = match role {
+            Role::Master => master_steps(&salt, &conversion, &files[0], &options.output_dir),
+            Role::Minion => minion_steps(&conversion, &options.output_dir),
+        };
+        let report = ImportReport {
+            role: role.name().into(),
+            source: salt.dir,
+            files: files.iter().map(|file| file.path.clone()).collect(),
+            written: !options.dry_run,
+            keys: conversion.findings,
+            next_steps,
+        };
+        Ok(Self { files, report })
+    }
+
+    /// Writes the files, unless this is a dry run. Each file is replaced atomically.
+    ///
+    /// Fails if a file cannot be written. The configuration is written last, so it never refers to
+    /// a secret whose file is missing.
+    pub fn write(self) -> Result<ImportReport, ImportError> {
+        for file in self.files.iter().rev().filter(|_| self.report.written) {
+            file.write().map_err(|cause| ImportError::Write { path: file.path.clone(), cause })?;
+        }
+        Ok(self.report)
+    }
+}
+
+impl ImportReport {
+    /// Returns the number of keys whose effect is lost.
+    pub fn unsupported_count(&self) -> usize {
+        self.keys.iter().filter(|key| key.class == Class::Unsupported).count()
+    }
+
+    /// Formats the report for a terminal. The unsupported keys come last, next to the summary.
+    pub fn to_text(&self) -> String {
+        let mut text = format!("Salt's {} in {}\n", self.role, self.source.display());
+
+        let width = self.keys.iter().map(|key| key.key.len()).max().unwrap_or(0).min(30);
+        for group in self.keys.chunk_by(|a, b| a.class == b.class) {
+            text += &format!("\n{}\n", group[0].class.heading());
+            for Finding { key, consequence, .. } in group {
+                text += &format!("  {:<width$}  {consequence}\n", key.escape_debug().to_string());
+            }
+        }
+
+        let verb = if self.written { "Wrote" } else { "Would write" };
+        let files: Vec<String> = self.files.iter().map(|path| path.display().to_string()).collect();
+        text += &format!("\n{verb} {}.\n", files.join(", "));
+        text += &match self.unsupported_count() {
+            0 => "Nothing was lost.\n".to_owned(),
+            count => {
+                format!("Decide about {} before you switch.\n", plural(count, "unsupported key"))
+            }
+        };
+
+        text += "\nNext steps\n";
+        for (index, step) in self.next_steps.iter().enumerate() {
+            text += &format!("  {}. {step}\n", index + 1);
+        }
+        text
+    }
+}
+
+impl OutputFile {
+    /// Fails if the file exists with content that would be lost. The packages install a file with
+    /// nothing but comments, which may be replaced.
+    fn check_replaceable(&self) -> Result<(), ImportError> {
+        let existing = match fs::read_to_string(&self.path) {
+            Ok(text) => text,
+            Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(cause) => return Err(ImportError::Write { path: self.path.clone(), cause }),
+        };
+
+        let is_yaml = self.path.extension().is_some_and(|extension| extension == "yaml");
+        let is_comment = |line: &str| line.is_empty() || line.starts_with('#');
+        if existing == self.text || (is_yaml && existing.lines().map(str::trim).all(is_comment)) {
+            return Ok(());
+        }
+        Err(ImportError::Exists(self.path.clone()))
+    }
+
+    fn write(&self) -> io::Result<()> {
+        let dir = self.path.parent().unwrap_or(Path::new("."));
+        fs::create_dir_all(dir)?;
+
+        // A temporary file is private from the start.
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        file.write_all(self.text.as_bytes())?;
+        if !self.is_private {
+            file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        }
+        file.as_file().sync_all()?;
+        file.persist(&self.path)?;
+        fs::File::open(dir)?.sync_all()
+    }
+}
+
+/// Returns the configuration file, followed by a file for each password.
+fn output_files(salt: &SaltConfig, conversion: &Conversion, dir: &Path) -> Vec<OutputFile> {
+    let role = salt.role;
+    let mut text = format!("# Imported from the configuration of a Salt {role}.\n");
+    for finding in conversion.unsupported() {
+        text += &format!("# Not supported: {}\n", finding.key.escape_debug());
+    }
+    text += &conversion.to_yaml();
+
+    // Grains and module options may hold passwords, and so may the URL of a proxy.
+    let is_private = role == Role::Minion
+        || SENSITIVE_KEYS.iter().any(|key| conversion.keys.contains_key(*key))
+        || text.contains("proxy:");
+    let mut files = vec![OutputFile { path: dir.join(format!("{role}.yaml")), text, is_private }];
+
+    for secret in &conversion.secrets {
+        if let SecretValue::Text(text) = &secret.value {
+            let path = secret_path(dir, &secret.name);
+            files.push(OutputFile { path, text: text.clone(), is_private: true });
+        }
+    }
+    files
+}
+
+fn secret_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join("secrets").join(name)
+}
+
+/// Returns whether `path`, which need not exist, is `dir` or lies below it.
+fn is_inside(path: &Path, dir: &Path) -> bool {
+    let path = std::path::absolute(path).unwrap_or_default();
+    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    existing.zip(dir.canonicalize().ok()).is_some_and(|(path, dir)| path.starts_with(dir))
+}
+
+/// Returns the steps that lead from the imported `file` to a running cluster.
+fn master_steps(
+    salt: &SaltConfig,
+    conversion: &Conversion,
+    file: &OutputFile,
+    output_dir: &Path,
+) -> Vec<String> {
+    let has = |key: &str| conversion.keys.contains_key(key);
+    let source = salt.dir.display();
+    let path = file.path.display();
+
+    let mut steps =
+        vec![format!("Check the states and the pillar: saltern assess --salt-config {source}")];
+    if file.is_private {
+        steps.push(format!("Let the master read its configuration: chown saltern {path}"));
+    }
+    if has("file_roots") || has("pillar_roots") {
+        steps.push(
+            "Keep `file_roots` and `pillar_roots` on one master only, and let the user saltern \
+             read their directories."
+                .into(),
+        );
+    }
+    if !has("gpg_keydir") && salt.dir.join("gpgkeys").is_dir() {
+        steps.push(format!(
+            "Copy {source}/gpgkeys to /var/lib/saltern/gpgkeys on every master, owned by the user \
+             saltern."
+        ));
+    }
+    steps.push(
+        "Create the cluster with `saltern-master init`, on a host or on ports that Salt's master \
+         does not use."
+            .into(),
+    );
+
+    for secret in &conversion.secrets {
+        let command = format!("saltern secret set {}", secret.name);
+        steps.push(match &secret.value {
+            SecretValue::Text(_) => {
+                let path = secret_path(output_dir, &secret.name);
+                format!("Store a password, then delete its file: {command} < {}", path.display())
+            }
+            SecretValue::File(path) => format!(
+                "Store an SSH key, and add its server to /etc/ssh/ssh_known_hosts on every \
+                 master: {command} < {}",
+                path.display()
+            ),
+        });
+    }
+
+    steps.push(
+        "Run `saltern-minion import` on each host. Minions get new keys, because Salt's RSA keys \
+         cannot be used; accept them with `saltern key accept` or `saltern enrolment token`."
+            .into(),
+    );
+    steps
+}
+
+/// Returns the steps that lead from the imported configuration to a managed host.
+fn minion_steps(conversion: &Conversion, output_dir: &Path) -> Vec<String> {
+    let drop_in = output_dir.join("minion.d/cluster.yaml");
+    let drop_in = drop_in.display();
+
+    let mut steps = Vec::new();
+    if !conversion.keys.contains_key("id") {
+        steps.push(
+            "Salt's files have no id, so the minion is named after its host. Compare that with \
+             `salt-call --local grains.get id`."
+                .into(),
+        );
+    }
+
+    if conversion.keys.get("file_client").is_some_and(|client| client == "local") {
+        steps.push("Compare a dry run with Salt's: saltern-minion call state.shadow".into());
+        return steps;
+    }
+
+    steps.push(format!(
+        "Put the addresses of Saltern's masters (`master`) and the `ca_fingerprint` from `saltern \
+         cluster status` into {drop_in}."
+    ));
+    steps.push("Add `shadow: true` there while salt-minion still manages this host.".into());
+    steps.push(
+        "Start the service saltern-minion, and accept its key with `saltern key accept`. The key \
+         is new; Salt's key in pki/ is not used, and stays valid for going back."
+            .into(),
+    );
+    steps
+}

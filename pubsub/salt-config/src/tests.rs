@@ -1,0 +1,191 @@
+//! Tests of reading and converting, with a check that refuses only the text `refused`.
+
+use crate::{Class, Conversion, ReadError, Role, SaltConfig, SecretValue, convert, read};
+use saltern_wire::Value;
+use serde_json::json;
+use std::fs;
+use tempfile::TempDir;
+
+/// Creates a directory with `files`, in whose content `TMP` stands for that directory.
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text.replace("TMP", dir.path().to_str().unwrap())).unwrap();
+    }
+    dir
+}
+
+fn read_files(role: Role, files: &[(&str, &str)]) -> Result<SaltConfig, ReadError> {
+    read(directory(files).path(), role)
+}
+
+/// Refuses the value `refused`, and like a real program any key that it does not have.
+fn check(text: &str) -> Result<(), String> {
+    let is_foreign =
+        |line: &str| ["mysql.", "cluster_name"].iter().any(|key| line.starts_with(key));
+    if text.contains("refused") || text.lines().any(is_foreign) {
+        return Err("the value is wrong".into());
+    }
+    Ok(())
+}
+
+fn convert_files(role: Role, files: &[(&str, &str)]) -> Conversion {
+    convert(&read_files(role, files).unwrap(), &check)
+}
+
+fn class_of(conversion: &Conversion, key: &str) -> Option<Class> {
+    conversion.findings.iter().find(|finding| finding.key == key).map(|finding| finding.class)
+}
+
+#[test]
+fn included_files_are_merged_as_in_salt() {
+    let files = [
+        ("minion", "grains: {main: 1}\ninclude: [more/*]\na: main\nb: main\nc: yes"),
+        ("minion.d/1.conf", "grains: {roles: [web], dc: {a: 1}}\nb: drop-in\na: drop-in"),
+        ("minion.d/2.conf", "grains: {roles: [db, web], dc: {b: 2}}"),
+        ("minion.d/.hidden.conf", "c: hidden"),
+        ("minion.d/other.yaml", "c: other"),
+        ("more/a", "a: included\ninclude: ../nested"),
+        ("nested", "a: nested"),
+    ];
+
+    let config = read_files(Role::Minion, &files).unwrap();
+
+    assert_eq!(*config.get("grains"), json!({"roles": ["web", "db"], "dc": {"a": 1, "b": 2}}));
+    assert_eq!(
+        json!(["a", "b", "c"].map(|key| config.get(key))),
+        json!(["nested", "drop-in", true])
+    );
+    assert!(config.origins["b"].ends_with("minion.d/1.conf"));
+}
+
+#[test]
+fn a_file_that_salt_cannot_use_is_an_error() {
+    let long = "#\n".repeat(1 << 20);
+    for (name, text, expected) in [
+        ("minion.d/a.conf", "a: [", "invalid YAML"),
+        ("grains", "- web", "it is not a mapping; write one `KEY: VALUE` on each line"),
+        ("minion", "include: minion", "it includes itself, directly or through other files"),
+        ("minion", long.as_str(), "bytes; split it into several"),
+    ] {
+        let message = read_files(Role::Minion, &[(name, text)]).unwrap_err().to_string();
+
+        assert!(message.starts_with("cannot use Salt's configuration file"), "{message}");
+        assert!(message.contains(name) && message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn the_minion_keeps_its_id() {
+    for (main, cached, expected) in [
+        ("", "\u{feff}web1.example.org\n", json!("web1.example.org")),
+        ("id: 17", "web1", json!("17")),
+        ("", "localhost", Value::Null),
+        ("minion_id_caching: false", "web1", Value::Null),
+    ] {
+        let conversion = convert_files(Role::Minion, &[("minion", main), ("minion_id", cached)]);
+
+        assert_eq!(Value::from(conversion.keys)["id"], expected, "{main}");
+    }
+
+    let conversion = convert_files(Role::Minion, &[("minion", "id_function: own.id")]);
+    assert_eq!(class_of(&conversion, "id_function"), Some(Class::Unsupported));
+}
+
+#[test]
+fn the_key_grains_overrides_the_file_and_the_port_changes_no_grain() {
+    let main = "master: [m1, 'm2:7']\nmaster_port: 5506\ngrains: {role: db, bad: refused}";
+    let files = [("minion", main), ("grains", "role: web\nactive: 'yes'\npython: '3.10'")];
+
+    let conversion = convert_files(Role::Minion, &files);
+
+    assert_eq!(conversion.keys["master"], json!(["m1:5506", "m2:7"]));
+    assert_eq!(
+        conversion.keys["grains"],
+        json!({"master": ["m1", "m2:7"], "role": "db", "active": "yes", "python": "3.10"})
+    );
+    let lost: Vec<String> = conversion.unsupported().map(ToString::to_string).collect();
+    assert_eq!(
+        lost,
+        ["`grains:bad`: it was left out of the new configuration: the value is wrong"]
+    );
+}
+
+#[test]
+fn a_key_is_unsupported_only_if_its_value_changes_something() {
+    for (text, key, expected) in [
+        ("mine_enabled: true", "mine_enabled", Class::NotNeeded),
+        ("mine_enabled: false", "mine_enabled", Class::Unsupported),
+        ("schedule: {__mine_interval: {minutes: 60}}", "schedule", Class::NotNeeded),
+        ("schedule: {nightly: {function: state.apply}}", "schedule", Class::Unsupported),
+        ("mysql.pass: sdb://vault/mysql", "mysql.pass", Class::Unsupported),
+        ("file_roots: {__env__: [/srv/salt]}", "file_roots:__env__", Class::Unsupported),
+        ("retry_dns: 0", "retry_dns", Class::NotNeeded),
+    ] {
+        let conversion = convert_files(Role::Minion, &[("minion", text)]);
+
+        assert_eq!(class_of(&conversion, key), Some(expected), "{text}");
+    }
+}
+
+#[test]
+fn arbitrary_keys_stay_readable_and_our_own_keys_take_effect() {
+    let main = "mysql.host: db\ncluster_name: blue\nca_fingerprint: abc\nregion: eu";
+
+    let keys = convert_files(Role::Minion, &[("minion", main)]).keys;
+
+    let options = ["mysql.host", "cluster_name", "region"].map(|key| &keys["salt_options"][key]);
+    assert_eq!(json!(options), json!(["db", "blue", "eu"]));
+    assert_eq!(json!([keys["ca_fingerprint"], keys["region"]]), json!(["abc", "eu"]));
+}
+
+#[test]
+fn credentials_of_git_remotes_become_secrets() {
+    let main = "\
+fileserver_backend: [git, minionfs]
+gitfs_remotes:
+  - https://ada:hunter%32@git.test/a
+  - git@git.test:b: [privkey: /keys/b, pubkey: /keys/b.pub, root: salt]
+ext_pillar:
+  - git: ['main https://git.test/pillar']
+";
+
+    let conversion = convert_files(Role::Master, &[("master", main)]);
+
+    let remotes = json!([
+        {"https://git.test/a": [{"user": "ada"}, {"password_secret": "gitfs-1-password"}]},
+        {"git@git.test:b": [{"privkey_secret": "gitfs-2-privkey"}, {"root": "salt"}]},
+    ]);
+    assert_eq!(conversion.keys["gitfs_remotes"], remotes);
+    assert_eq!(conversion.keys["git_pillar"], json!(["main https://git.test/pillar"]));
+    assert_eq!(conversion.keys["git_pillar_base"], "master");
+    assert_eq!(conversion.secrets[0].value, SecretValue::Text("hunter2".into()));
+    assert_eq!(class_of(&conversion, "fileserver_backend:minionfs"), Some(Class::Unsupported));
+    assert!(!format!("{:?} {}", conversion.findings, conversion.to_yaml()).contains("hunter"));
+}
+
+#[test]
+fn remotes_that_salt_ignores_are_not_served() {
+    let conversion = convert_files(Role::Master, &[("master", "gitfs_remotes: [/srv/a.git]")]);
+
+    assert!(!conversion.keys.contains_key("gitfs_remotes"));
+    assert_eq!(class_of(&conversion, "gitfs_remotes"), Some(Class::NotNeeded));
+}
+
+#[test]
+fn globs_in_roots_are_expanded_and_links_keep_working() {
+    let dir = directory(&[
+        ("master", "file_roots: {base: [TMP/roots/*]}"),
+        ("roots/a/top.sls", ""),
+        ("formula/init.sls", ""),
+    ]);
+    std::os::unix::fs::symlink("../../formula", dir.path().join("roots/a/nginx")).unwrap();
+
+    let keys = convert(&read(dir.path(), Role::Master).unwrap(), &check).keys;
+
+    assert_eq!(keys["file_roots"], json!({"base": [dir.path().join("roots/a")]}));
+    let formula = dir.path().join("formula").canonicalize().unwrap();
+    assert_eq!(keys["file_link_targets"], json!([formula]));
+}
