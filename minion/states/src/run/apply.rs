@@ -113,7 +113,7 @@ impl Engine {
             // After a freeze, every remaining state fails without running.
             if !test
                 && !mock
-                && let Some(refusal) = self.freeze_during_run()
+                && let Some(refusal) = self.freeze_during_run(run.finished().len())
             {
                 run.handle(Outcome::Failed(refusal));
                 continue;

@@ -31,6 +31,8 @@ const OUTAGE_PAUSE: Duration = Duration::from_secs(60);
 struct FreezeWatch {
     /// The monotonic time of the next question, or `None` before the first one.
     due: Cell<Option<Duration>>,
+    /// The number of states that had ended at the previous call of the run.
+    finished: Cell<Option<usize>>,
     /// The refusal for all remaining states, once the run has learnt of a freeze.
     refusal: RefCell<Option<String>>,
 }
@@ -54,14 +56,18 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns the refusal for the next state of a real run, or `None` unless the minion was frozen
-    /// after the run had started.
-    pub(super) fn freeze_during_run(&self) -> Option<String> {
+    /// Returns the refusal for the next call of a real run in which `finished` states have ended,
+    /// or `None` unless the minion was frozen after the run had started.
+    ///
+    /// A state that has begun may make all of its calls, so that its result is true.
+    pub(super) fn freeze_during_run(&self, finished: usize) -> Option<String> {
         let watch = self.host.run_data::<FreezeWatch>();
         let clock = &self.host.context.clock;
         let is_due = watch.due.get().is_none_or(|due| clock.monotonic() >= due);
-        if is_due && watch.refusal.borrow().is_none() {
-            let confirmed = false;
+        let is_new_state = watch.finished.replace(Some(finished)) != Some(finished);
+        if is_due && is_new_state && watch.refusal.borrow().is_none() {
+            // A run that continues after a reboot has not asked yet, and must wait for a session.
+            let confirmed = watch.due.get().is_none();
             let freezes = self.run_context.freezes(confirmed);
             let pause = if freezes.is_ok() { POLL_INTERVAL } else { OUTAGE_PAUSE };
             watch.due.set(Some(clock.monotonic() + pause));
