@@ -9,6 +9,7 @@ mod disk;
 mod faulty_masters;
 mod files;
 mod forwarded;
+mod freeze;
 mod killed;
 mod long;
 mod prefetch;

@@ -6,7 +6,8 @@ use crate::world::{
     set_setting, sign, submit_key,
 };
 use saltern_store::command::{
-    AccessCommand, Applied, Command, CommandError, JobCommand, MasterCommand, Reply,
+    AccessCommand, Applied, Command, CommandError, FreezeAction, FreezeCommand, JobCommand,
+    MasterCommand, Reply,
 };
 use saltern_wire::access::{Actor, ApiToken, Grant, Role, TokenId};
 use saltern_wire::feature_level::LEVEL;
@@ -587,4 +588,60 @@ mod audit {
         let none = replica.tables.audit(None, None, 2, &|entry| entry.actor == "absent").unwrap();
         assert_eq!((numbers(&none), none.resume_from), (vec![], None));
     }
+}
+
+fn freeze_command(ordinals: &[u32], action: FreezeAction) -> Command {
+    let minions = ordinals.iter().copied().collect();
+    Command::Freeze(FreezeCommand { minions, target: "*".into(), action })
+}
+
+fn freeze(ordinals: &[u32]) -> Command {
+    freeze_command(ordinals, FreezeAction::Freeze { reason: "repair".into(), duration_ms: None })
+}
+
+#[test]
+fn a_token_freezes_only_where_it_may_disable_states_and_overrides_only_where_it_may_enable_them() {
+    let mut replica = replica_with_tokens(&TestStorage::memory());
+    for (number, name, function) in [(4, "pager", "state.disable"), (5, "lead", "state.*")] {
+        let create = create_token(number, name, operator(&[function], &["web*"]), 3_600_000);
+        replica.run_as(root(), create).unwrap();
+    }
+    let unfreeze = |force| freeze_command(&[1], FreezeAction::Unfreeze { force });
+
+    for (actor, command, is_allowed) in [
+        (bearer(1, "ci"), freeze(&[1]), false),
+        (bearer(2, "eve"), freeze(&[1]), false),
+        (bearer(4, "pager"), freeze(&[1, 3]), false),
+        (bearer(4, "pager"), freeze(&[1]), true),
+        (bearer(4, "pager"), unfreeze(false), true),
+        (root(), freeze(&[1]), true),
+        (bearer(4, "pager"), unfreeze(true), false),
+        (bearer(5, "lead"), unfreeze(true), true),
+    ] {
+        let applied = replica.run_as(actor, command.clone());
+        let is_denied = matches!(applied, Err(CommandError::Denied(_)));
+        assert!(
+            applied.is_ok() == is_allowed && is_denied != is_allowed,
+            "{command:?} {applied:?}"
+        );
+    }
+}
+
+#[test]
+fn freezes_are_bounded_and_survive_a_restart() {
+    let storage = TestStorage::memory();
+    let mut replica = replica_with_tokens(&storage);
+    let admin = |number: usize| Actor { name: format!("admin-{number}"), ..root() };
+    for number in 0..1024 {
+        replica.run_as(admin(number), freeze(&[1])).unwrap();
+    }
+
+    let message = replica.run_as(admin(1024), freeze(&[2])).unwrap_err().to_string();
+    assert!(message.contains("cannot add another freeze: admin-1024 has 0"), "{message}");
+    replica.run_as(admin(0), freeze(&[1, 2])).unwrap();
+
+    let freezes = replica.tables.freezes(None);
+    replica.tables.flush().unwrap();
+    drop(replica);
+    assert_eq!(storage.open_tables().freezes(None), freezes);
 }

@@ -238,3 +238,39 @@ fn environments_and_their_sources_are_bounded() {
         "cannot add environment base: the files tree has reached the limit",
     );
 }
+
+/// Builds the change that restores the revision with the fake commit `number`.
+fn rollback(replica: &TestReplica, number: u8) -> Advance {
+    let record = replica.tables.environment(TREE, &Environment::base()).unwrap();
+    let restored = record.revisions().find(|revision| revision.commit == commit(number));
+    Advance { restores: restored.map(|revision| revision.version), ..advance(replica, number) }
+}
+
+#[test]
+fn a_rollback_holds_its_environment_until_it_is_resumed() {
+    let mut replica = bootstrapped(&TestStorage::memory());
+    push(&mut replica, [1, 2, 3]);
+    let resume =
+        || Command::Files(FilesCommand::Resume { tree: TREE, environment: Environment::base() });
+    assert_refused(replica.run(resume()), "is not held by a rollback");
+
+    // A rollback cannot bring in other files.
+    let forged = Advance { commit: commit(9), ..rollback(&replica, 2) };
+    assert_refused(propose(&mut replica, forged), "can no longer be restored");
+
+    // Neither a push nor a removal gets through, but a further rollback does.
+    let command = advance_command(&replica, 1, rollback(&replica, 2));
+    assert_eq!(replica.tables.describe(&command).0, "files.rollback");
+    replica.run(command).unwrap();
+    let pushed = advance(&replica, 4);
+    assert_refused(propose(&mut replica, pushed), "until you run `saltern files resume`");
+    let previous = current(&replica).unwrap().version;
+    let removal = FilesCommand::Remove { tree: TREE, environment: Environment::base(), previous };
+    assert_refused(replica.run(Command::Files(removal)), "is held at revision");
+    let further = rollback(&replica, 1);
+    propose(&mut replica, further).unwrap();
+
+    replica.run(resume()).unwrap();
+    assert_eq!(current(&replica).unwrap().commit, commit(1));
+    push(&mut replica, [4]);
+}

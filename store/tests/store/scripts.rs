@@ -2,8 +2,9 @@
 //! each other and with the files in `tests/scripts`.
 //!
 //! [`ScriptRunner::run_line`] interprets a script's lines. Every command accepts `request=N` to set
-//! a request id. `pass SECONDS` advances the clock, and `lead SECONDS` does so with one tick per
-//! second, as a leader would. Scripts refer to jobs and tokens by name.
+//! a request id, and `as=NAME` to run as that admin. `pass SECONDS` advances the clock, and
+//! `lead SECONDS` does so with one tick per second, as a leader would. Scripts refer to jobs and
+//! tokens by name.
 
 use crate::world::{
     TestReplica, TestStorage, bootstrap, ca, digest, fingerprint, identity, job, master_list,
@@ -13,13 +14,14 @@ use crate::world::{
 use goldenscript::{ArgumentConsumer, Context};
 use saltern_store::AppliedEntry;
 use saltern_store::command::{
-    Command, Effect, JobCommand, KeyCommand, MasterCommand, MineAffirmation, MineCommand, Reply,
-    SecretCommand,
+    Command, Effect, FreezeAction, FreezeCommand, JobCommand, KeyCommand, MasterCommand,
+    MineAffirmation, MineCommand, Reply, SecretCommand,
 };
 use saltern_store::secret::DrawnSecret;
+use saltern_wire::access::{Actor, Role};
 use saltern_wire::batch::{BATCH_DURATION_MS_MAX, BatchPolicy};
 use saltern_wire::crypto::Signed;
-use saltern_wire::freeze::name_some;
+use saltern_wire::freeze::{Freeze, name_some};
 use saltern_wire::job::{Outcome, OutcomeKind, ReturnPart};
 use saltern_wire::key::KeyRecord;
 use saltern_wire::master::MasterState;
@@ -51,10 +53,10 @@ impl ScriptRunner {
 
     /// Applies `command` to the in-memory and the RocksDB replica, asserts that they agree, and
     /// returns the text to print. `request` is the byte that fills the optional request id.
-    fn apply(&mut self, request: Option<u8>, command: &Command) -> String {
+    fn apply(&mut self, actor: Option<&Actor>, request: Option<u8>, command: &Command) -> String {
         let request = request.map(|number| RequestId::from_bytes([number; 16]));
         let entries = self.replicas.each_mut().map(|replica| {
-            let item = replica.request_entry(request, command.clone());
+            let item = replica.entry_as(actor.cloned(), request, command.clone());
             replica.tables.apply(&[item]).unwrap().remove(0)
         });
         let [first, second] = entries.map(|entry| self.format_entry(&entry));
@@ -284,6 +286,20 @@ impl ScriptRunner {
                 let affirmed = vec![MineAffirmation { minion, function, held, stamp }];
                 Command::Mine(MineCommand::Affirm { affirmed })
             }
+            // `freeze MINION…` takes `reason`, and `for` in seconds. `unfreeze` takes `force`.
+            "freeze" | "unfreeze" => {
+                let action = if verb == "freeze" {
+                    let seconds = args.take_key("for").map(str::parse::<u64>).transpose()?;
+                    let reason = args.take_key("reason").unwrap_or("repair").into();
+                    FreezeAction::Freeze { reason, duration_ms: seconds.map(|count| count * 1000) }
+                } else {
+                    FreezeAction::Unfreeze { force: args.take_key("force").is_some() }
+                };
+                let names = remaining_args(args);
+                let minions =
+                    names.iter().map(|name| self.ordinal(name)).collect::<Fallible<_>>()?;
+                Command::Freeze(FreezeCommand { minions, target: names.join(","), action })
+            }
             "bootstrap" => bootstrap(),
             // `token SECRET` creates a join token for new masters. `ttl` is in seconds.
             "token" => {
@@ -510,6 +526,13 @@ impl ScriptRunner {
                 );
             }
 
+            "freezes" => lines.extend(tables.freezes(None).iter().map(|view| {
+                let until = view.freeze.until.map(|until| until.since(self.start_time).as_secs());
+                let until = until.map(|seconds| format!(" until +{seconds}s")).unwrap_or_default();
+                let Freeze { by, reason, .. } = &view.freeze;
+                format!("{} by {by}{until}: {reason}", view.minions_text())
+            })),
+
             // When the next timer is due.
             "due" => lines.push(match tables.next_due()? {
                 Some(due) => format!("+{}s", due.since(self.start_time).as_secs()),
@@ -542,7 +565,7 @@ impl ScriptRunner {
                 }
 
                 // Print only the ticks that had an effect.
-                let printed = self.apply(None, &Command::Tick);
+                let printed = self.apply(None, None, &Command::Tick);
                 if printed != "ok: done\n" {
                     output.push_str(&printed);
                 }
@@ -551,8 +574,13 @@ impl ScriptRunner {
         }
 
         let request = args.take_key("request").map(str::parse).transpose()?;
+        let actor = args.take_key("as").map(|name| Actor {
+            name: name.into(),
+            role: Role::Admin,
+            token: None,
+        });
         let result = match self.parse_command(verb, args)? {
-            Some(command) => self.apply(request, &command),
+            Some(command) => self.apply(actor.as_ref(), request, &command),
             None => self.run_query(verb, args)?,
         };
         args.reject_next()?;
@@ -624,4 +652,4 @@ fn run_scripts_in(family: &str) {
     }
 }
 
-families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks);
+families!(keys, minions, jobs, batch, returns, mines, masters, settings, ticks, freezes);

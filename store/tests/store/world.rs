@@ -90,7 +90,17 @@ impl TestReplica {
         request: Option<RequestId>,
         command: Command,
     ) -> CommittedEntry {
-        let proposal = Proposal { request, by: MasterId(1), stamp: self.now, command, actor: None };
+        self.entry_as(None, request, command)
+    }
+
+    /// Builds the next log entry from the `command` of `actor`, without applying it.
+    pub fn entry_as(
+        &mut self,
+        actor: Option<Actor>,
+        request: Option<RequestId>,
+        command: Command,
+    ) -> CommittedEntry {
+        let proposal = Proposal { request, by: MasterId(1), stamp: self.now, command, actor };
         self.entry(Payload::Proposal(Arc::new(proposal)))
     }
 

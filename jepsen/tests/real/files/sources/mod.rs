@@ -135,6 +135,16 @@ async fn directories_and_remotes_are_followed_and_their_failures_change_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rollbacks_hold_against_every_source_until_they_are_resumed() -> anyhow::Result<()> {
+    let mut runner = TranscriptRunner::start().await?;
+    runner.run_transcript("rollback-configure.txt")?;
+    runner.restart().await?;
+    runner.run_transcript("rollback.txt")?;
+    runner.restart().await?;
+    runner.run_transcript("rollback-resume.txt")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn links_lead_only_into_the_directories_that_were_named() -> anyhow::Result<()> {
     let mut runner = TranscriptRunner::start().await?;
     let configured = runner.run_transcript("links-configure.txt");

@@ -1,0 +1,101 @@
+//! Tests of what a state run does with the masters' answers about a freeze.
+
+use saltern_minion::modules::{Context, Invocation};
+use saltern_states::masters::{MasterResult, Masters, Pending, Request, Response};
+use saltern_states::{Engine, RunLocation, StateSettings};
+use saltern_wire::freeze::Freeze;
+use saltern_wire::io::Clock;
+use saltern_wire::session::{Call, CallResponse};
+use saltern_wire::{JobId, LogicalTime, MinionId, Value};
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// A clock that advances by two minutes whenever it is read, so that a run asks before each state.
+struct HurriedClock(AtomicU64);
+
+impl Clock for HurriedClock {
+    fn monotonic(&self) -> Duration {
+        Duration::from_secs(self.0.fetch_add(120, Ordering::Relaxed))
+    }
+
+    fn wall_unix_micros(&self) -> u64 {
+        1_795_392_390_000_000
+    }
+}
+
+/// Masters that give their answers in order, and then repeat the last one.
+struct ScriptedMasters {
+    answers: Vec<MasterResult>,
+    asked: AtomicUsize,
+}
+
+impl Masters for ScriptedMasters {
+    fn request(&self, request: Request) -> Pending<'_, Response> {
+        assert!(matches!(request, Request::Master(Call::Freeze { .. })), "{request:?}");
+        let position = self.asked.fetch_add(1, Ordering::Relaxed).min(self.answers.len() - 1);
+        Box::new(move || Ok(Response::Master(self.answers[position].clone())))
+    }
+}
+
+fn answer(is_frozen: bool) -> MasterResult {
+    let freeze = Freeze {
+        id: 1,
+        by: "ann".into(),
+        reason: "repair".into(),
+        since: LogicalTime::ZERO,
+        until: None,
+    };
+    Ok(CallResponse::Freezes(is_frozen.then_some(freeze).into_iter().collect()))
+}
+
+/// Runs a job of two states that each create a file. Returns the files that exist afterwards, the
+/// return code and the return value.
+fn apply(answers: Vec<MasterResult>) -> ([bool; 2], i32, Value) {
+    let root = tempfile::tempdir().expect("a directory");
+    let location = RunLocation {
+        root: root.path().into(),
+        masters: Some(Arc::new(ScriptedMasters { answers, asked: AtomicUsize::new(0) })),
+        ..RunLocation::local(root.path().join("data"))
+    };
+    let context = Context {
+        id: MinionId::new("web-1").expect("an id"),
+        job: Some(JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1)),
+        grains: Arc::default(),
+        clock: Arc::new(HurriedClock(AtomicU64::new(0))),
+        output_bytes_max: 1 << 20,
+    };
+
+    let states = json!({"/a": {"file": ["managed"]}, "/b": {"file": ["managed"]}});
+    let call = Invocation {
+        function: "state.high".into(),
+        arguments: vec![states],
+        ..Invocation::default()
+    };
+    let settings = StateSettings { local: true, ..StateSettings::default() };
+    let returned = Engine::at(context, settings, location).call(&call).expect("a return");
+    (["a", "b"].map(|name| root.path().join(name).exists()), returned.retcode, returned.value)
+}
+
+#[test]
+fn a_run_starts_only_if_the_masters_confirm_that_the_minion_is_not_frozen() {
+    for (first_answer, expected) in [
+        (answer(true), "this minion is frozen by ann until further notice (repair); when that"),
+        (Err("timed out".into()), "the minion cannot check whether it is frozen: timed out"),
+    ] {
+        let (files, retcode, value) = apply(vec![first_answer]);
+        assert_eq!((files, retcode), ([false, false], 1));
+        assert!(value.to_string().contains(expected), "{value}");
+    }
+}
+
+#[test]
+fn a_run_in_progress_stops_at_a_freeze_but_not_at_an_outage() {
+    let (files, retcode, value) = apply(vec![answer(false), answer(false), answer(true)]);
+    assert_eq!((files, retcode), ([true, false], 2), "{value}");
+    assert!(value.to_string().contains("Refused: this state was not run"), "{value}");
+
+    let (files, retcode, value) = apply(vec![answer(false), Err("timed out".into())]);
+    assert_eq!((files, retcode), ([true, true], 0), "{value}");
+}
