@@ -48,7 +48,8 @@ The programs do not reload their configuration while they run. Each key below na
 in which a new value takes effect:
 
 - **After a restart.** Run `systemctl restart saltern-master` or `systemctl restart saltern-minion`.
-  Restart masters one at a time.
+  Check the edit first with `saltern-master check-config` or `saltern-minion check-config`. Restart
+  masters one at a time.
 - **As a cluster setting.** When a master starts with a new or edited value, it changes the setting
   for all masters, as `saltern config set` does. Removing the key leaves the setting unchanged,
   except for `auto_accept`.

@@ -69,7 +69,7 @@ pub enum StartError {
     /// The configuration names no master.
     #[error(
         "no master is configured; set `master: [HOST, …]` in the minion's configuration, or pass \
-         --master"
+         --master; /etc/salt is not read, so convert it with `saltern-minion import`"
     )]
     NoMaster,
     /// The data directory could not be read or written.

@@ -13,6 +13,7 @@ mod freeze;
 mod killed;
 mod long;
 mod prefetch;
+mod provisioning;
 mod queued;
 mod refused;
 mod standby;

@@ -1,6 +1,7 @@
 //! The life cycle of masters: start-up, settings, membership, backup, recovery, monitoring, drills.
 
 mod backup;
+mod check_config;
 mod drill;
 mod membership;
 mod monitoring;
