@@ -70,6 +70,9 @@ pub struct RealClusterOptions {
     pub master_data_bytes_max: Option<u64>,
     /// Extra lines for every minion's configuration file.
     pub minion_extra: String,
+    /// The masters' addresses, at which they use the default ports. Without any, the masters listen
+    /// on loopback.
+    pub addresses: Vec<std::net::Ipv4Addr>,
 }
 
 impl RealCluster {
@@ -234,6 +237,7 @@ fn plan(options: &RealClusterOptions, dir: &Path) -> FleetPlan {
         master_extra: options.master_extra.clone(),
         master_data_bytes_max: options.master_data_bytes_max,
         minion_extra: options.minion_extra.clone(),
+        addresses: options.addresses.clone(),
         environment: faults::environment(),
         ..FleetPlan::default()
     }

@@ -1,6 +1,7 @@
 //! Tests at full size, which only `ops/test --all` runs.
 
 mod commits;
+mod machine;
 mod pillar;
 mod plan;
 mod revisions;

@@ -1,6 +1,7 @@
 //! Helpers that are shared by tests of several subjects.
 
 pub mod backup_steps;
+pub mod machine;
 pub mod namespace;
 pub mod packet_filter;
 pub mod shell;

@@ -17,20 +17,25 @@ pub fn is_inside() -> bool {
 /// Fails if `unshare` cannot be started, the test fails, or no test has that name.
 pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
     let mut command = Command::new("unshare");
+    command.arg(flag);
+    run_under(command, name)
+}
+
+/// Runs the test `name` like [`run_inside`], but as the last arguments of `command`.
+pub fn run_under(mut command: Command, name: &str) -> anyhow::Result<()> {
     command
-        .arg(flag)
         .arg(std::env::current_exe()?)
         .args([name, "--exact", "--nocapture"])
         .env(INSIDE, "1");
     let output = command
         .stderr(Stdio::inherit())
         .output()
-        .context("unshare is part of util-linux, which is missing")?;
+        .with_context(|| format!("cannot start {command:?}"))?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}");
     ensure!(
         output.status.success(),
-        "{name} under unshare {flag}: {}; see its output above",
+        "{command:?}: {}; see its output above",
         output.status
     );
 

@@ -3,6 +3,7 @@
 
 mod commands;
 pub mod failover;
+pub mod reboot;
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::{RealCluster, SETTLE_TIMEOUT};

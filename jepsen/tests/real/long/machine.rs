@@ -1,0 +1,100 @@
+//! A minion that runs as a systemd service on a throwaway machine, which really reboots.
+
+use crate::states::runs::reboot::{finish, start};
+use crate::support::machine::{Machine, REPOSITORY, master_addresses, run_in_network};
+use crate::support::namespace;
+use crate::support::shell::Shell;
+use anyhow::ensure;
+use saltern_jepsen::real::{RealCluster, RealClusterOptions, eventually};
+use std::fs;
+
+const SECRET: &str = "correct-horse-battery";
+const PILLAR_VALUE: &str = "a-value-of-the-first-pillar";
+
+const TREE: &str = "\
+before: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /root/boots']}
+reboot: {system.reboot: [onchanges: [cmd: before], timeout: 300]}
+after: {cmd.run: [name: 'cat /proc/sys/kernel/random/boot_id >> /root/boots']}
+/run/app.conf: {file.managed: [source: 'salt://app.jinja', template: jinja]}
+restart: {cmd.wait: [name: 'touch /root/restarted', listen: [cmd: before]]}
+";
+
+/// Installs the minion. From the second boot on, it starts only once `/root/go` exists.
+const INSTALL: &str = r#"
+ln -s /opt/saltern-minion /usr/bin
+cp /opt/units/saltern-minion.service /etc/systemd/system
+mkdir -p /etc/saltern /etc/systemd/system/saltern-minion.service.d
+printf '[Service]\nExecStartPre=sh -c "until [ -e /root/go ]; do sleep 0.1; done"\n' \
+    > /etc/systemd/system/saltern-minion.service.d/wait.conf
+printf 'id: web-1\nmaster: [10.78.0.1, 10.78.0.2, 10.78.0.3]\nca_fingerprint: "%s"\n' "$pin" \
+    > /etc/saltern/minion.yaml
+touch /root/go
+systemctl enable --now saltern-minion
+rm /root/go"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<()> {
+    if !namespace::is_inside() {
+        return run_in_network("long::machine::a_run_continues_after_its_own_reboot_and_no_other", &[]);
+    }
+
+    let options = RealClusterOptions {
+        masters: 3,
+        addresses: master_addresses(3),
+        ..RealClusterOptions::default()
+    };
+    let mut cluster = RealCluster::start_masters_only(options).await?;
+    let shell = Shell::of(&cluster)?;
+    let mounts = [
+        format!("-m{}:/opt/saltern-minion", cluster.cluster.fleet.binaries().minion.display()),
+        format!("-m{REPOSITORY}/ops/deploy/systemd:/opt/units"),
+    ];
+    let machine = Machine::start("web-1", 10, &mounts).await?;
+    machine.run(&format!("pin={}{INSTALL}", cluster.cluster.ca_fingerprint)).await?;
+    shell.retry("saltern key accept web-1")?;
+    shell.retry("salt web-1 test.ping")?;
+
+    shell.run("mkdir $LAB/salt $LAB/pillar")?;
+    let lab = cluster.dir.path().to_owned();
+    let write = |path: &str, text: &str| fs::write(lab.join(path), text);
+    write("salt/app.sls", TREE)?;
+    write("salt/app.jinja", "first {{ pillar.value }} {{ pillar.password }}")?;
+    write("salt/slow.sls", "early: test.succeed_with_changes\nslow: {cmd.run: [name: 'touch /root/slow; sleep 600']}")?;
+    write("pillar/top.sls", "base: {'*': [app]}")?;
+    write("pillar/app.sls", &format!("value: {PILLAR_VALUE}\npassword: {{{{ secret('app') }}}}"))?;
+    shell.retry(&format!("printf {SECRET} | saltern secret set app --minion web-1"))?;
+    let push = "saltern files push $LAB/salt && saltern files push $LAB/pillar --pillar";
+    shell.retry(push)?;
+
+    // Wait until the machine is in its second boot, in which the minion has not started yet.
+    let command = start(&shell, "web-1 state.apply app")?;
+    eventually(async || {
+        ensure!(machine.run("echo $MACHINE_BOOT").await? == "2", "the machine has not rebooted");
+        Ok(())
+    })
+    .await?;
+    machine.run("ls /var/lib/saltern/minion/jobs/*.sealed").await?;
+    let search = format!("grep -rlF -e {SECRET} -e {PILLAR_VALUE} /var /etc /root || true");
+    assert_eq!(machine.run(&search).await?, "");
+
+    // The files and the pillar change, and a master dies, while the host is away.
+    write("salt/app.jinja", "second")?;
+    write("salt/app.sls", "other: test.nop")?;
+    write("pillar/app.sls", "value: second\npassword: second")?;
+    shell.retry(push)?;
+    cluster.kill_master(2)?;
+    machine.run("touch /root/go").await?;
+
+    let states = finish(command)?;
+    let ids = ["before", "reboot", "after", "/run/app.conf", "restart", "listener_restart"];
+    assert_eq!(states.results(), ids.map(|id| (id, true)));
+    assert_eq!(machine.run("cat /run/app.conf").await?, format!("first {PILLAR_VALUE} {SECRET}"));
+    assert_eq!(machine.run("uniq /root/boots | wc -l; wc -l < /root/boots").await?, "2\n2");
+    machine.run("test -e /root/restarted; ! ls /var/lib/saltern/minion/jobs/*.sealed").await?;
+
+    // A reboot that the run has not requested interrupts it.
+    let jid = shell.start_job("web-1 state.apply slow")?;
+    eventually(async || machine.run("test -e /root/slow").await).await?;
+    machine.reboot().await?;
+    shell.retry(&format!("saltern job show {jid} -o json | grep '\"interrupted\"'")).map(drop)
+}
