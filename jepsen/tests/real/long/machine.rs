@@ -35,7 +35,10 @@ rm /root/go"#;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<()> {
     if !namespace::is_inside() {
-        return run_in_network("long::machine::a_run_continues_after_its_own_reboot_and_no_other", &[]);
+        return run_in_network(
+            "long::machine::a_run_continues_after_its_own_reboot_and_no_other",
+            &[],
+        );
     }
 
     let options = RealClusterOptions {
@@ -59,7 +62,10 @@ async fn a_run_continues_after_its_own_reboot_and_no_other() -> anyhow::Result<(
     let write = |path: &str, text: &str| fs::write(lab.join(path), text);
     write("salt/app.sls", TREE)?;
     write("salt/app.jinja", "first {{ pillar.value }} {{ pillar.password }}")?;
-    write("salt/slow.sls", "early: test.succeed_with_changes\nslow: {cmd.run: [name: 'touch /root/slow; sleep 600']}")?;
+    write(
+        "salt/slow.sls",
+        "early: test.succeed_with_changes\nslow: {cmd.run: [name: 'touch /root/slow; sleep 600']}",
+    )?;
     write("pillar/top.sls", "base: {'*': [app]}")?;
     write("pillar/app.sls", &format!("value: {PILLAR_VALUE}\npassword: {{{{ secret('app') }}}}"))?;
     shell.retry(&format!("printf {SECRET} | saltern secret set app --minion web-1"))?;

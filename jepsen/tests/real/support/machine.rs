@@ -22,7 +22,8 @@ pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 pub fn run_in_network(name: &str, packages: &[&str]) -> anyhow::Result<()> {
     // The image and the packages cannot be downloaded from inside the network.
     let mut prepare = script("machine");
-    let output = prepare.args(packages.iter().map(|name| format!("-p{name}"))).arg("true").output()?;
+    let output =
+        prepare.args(packages.iter().map(|name| format!("-p{name}"))).arg("true").output()?;
     ensure!(output.status.success(), "{}", describe_output(&output));
 
     namespace::run_under(script("network"), name)

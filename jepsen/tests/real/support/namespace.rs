@@ -23,21 +23,14 @@ pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
 
 /// Runs the test `name` like [`run_inside`], but as the last arguments of `command`.
 pub fn run_under(mut command: Command, name: &str) -> anyhow::Result<()> {
-    command
-        .arg(std::env::current_exe()?)
-        .args([name, "--exact", "--nocapture"])
-        .env(INSIDE, "1");
+    command.arg(std::env::current_exe()?).args([name, "--exact", "--nocapture"]).env(INSIDE, "1");
     let output = command
         .stderr(Stdio::inherit())
         .output()
         .with_context(|| format!("cannot start {command:?}"))?;
     let stdout = String::from_utf8_lossy(&output.stdout);
     println!("{stdout}");
-    ensure!(
-        output.status.success(),
-        "{command:?}: {}; see its output above",
-        output.status
-    );
+    ensure!(output.status.success(), "{command:?}: {}; see its output above", output.status);
 
     // The child also exits with 0 if no test has this name, so check that one ran.
     ensure!(stdout.contains("1 passed"), "this program has no test {name}");

@@ -189,7 +189,8 @@ fn the_run_gives_one_result_from_its_own_revisions(host: &mut RebootLab) -> anyh
 }
 
 fn a_plan_is_enforced_after_its_reboot(host: &mut RebootLab) -> anyhow::Result<()> {
-    let sls = "reboot: system.reboot\n/planned: file.managed\n/edited: {file.managed: [contents: a]}";
+    let sls =
+        "reboot: system.reboot\n/planned: file.managed\n/edited: {file.managed: [contents: a]}";
     host.lab.write("salt/planned.sls", sls)?;
     host.lab.write("root/edited", "old")?;
     host.lab.push()?;
