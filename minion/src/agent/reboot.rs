@@ -8,8 +8,8 @@ use crate::executor::JobSpec;
 use saltern_wire::{JobId, cast};
 
 impl AgentCore {
-    /// Returns the job `jid` with the timeout of its reboot in milliseconds, for the masters. Returns
-    /// `None` if the job has requested no reboot.
+    /// Returns the job `jid` with the timeout of its reboot in milliseconds, for the masters.
+    /// Returns `None` if the job has requested no reboot.
     pub(super) fn announcement_of_reboot(&self, jid: JobId) -> Option<(JobId, u64)> {
         self.executor.pending_reboot(jid).map(|pending| (jid, cast::millis(pending.timeout)))
     }

@@ -84,8 +84,8 @@ pub struct PillarRequest {
     /// does not render.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub controls_only: bool,
-    /// Whether to send only the [`RebootKey`] of `job`, as JSON. The master sends `null` if that job
-    /// no longer waits for the minion's return.
+    /// Whether to send only the [`RebootKey`] of `job`, as JSON. The master sends `null` if that
+    /// job no longer waits for the minion's return.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reboot_key_only: bool,
 }
