@@ -352,7 +352,8 @@ pub async fn supervise(dir: MinionDataDir, clock: Arc<dyn Clock>) -> Result<(), 
             saltern_states::with_partial_results(dir.root(), jid, outcome)
         }
         _ = kill.recv() => {
-            let outcome = killed_outcome(&spec.function, &job_processes::kill_in_own_session(&jid.to_string()));
+            let processes = job_processes::kill_in_own_session(&jid.to_string());
+            let outcome = killed_outcome(&spec.function, &processes);
             let outcome = KnownSecrets::load(dir.root()).masked(outcome);
             saltern_states::with_partial_results(dir.root(), jid, outcome)
         }

@@ -101,7 +101,12 @@ async fn kill_9_of_the_supervisor_is_one_interrupted_outcome() {
 
 #[tokio::test]
 async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed() {
-    for signal in [Signal::KILL, Signal::TERM] {
+    // A host that shuts down sends SIGTERM, and the agent kills a job with SIGINT.
+    for (signal, kind) in [
+        (Signal::KILL, OutcomeKind::Interrupted),
+        (Signal::TERM, OutcomeKind::Interrupted),
+        (Signal::INT, OutcomeKind::Finished),
+    ] {
         let mut cluster = FakeCluster::new(&[1]);
         let master = cluster.master(1).await;
         let root = tempfile::tempdir().expect("a directory");
@@ -131,6 +136,7 @@ async fn a_state_run_that_ends_early_reports_the_states_that_changed_or_failed()
             json!(results),
             json!([["changed", true], ["failed", false], ["incomplete", false]])
         );
+        assert_eq!(outcome.kind, kind);
         assert!(!outcome.success);
         minion.stop().await;
     }

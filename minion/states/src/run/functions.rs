@@ -401,7 +401,7 @@ impl Engine {
         }
 
         let is_terse = self.is_terse(verb, args, &self.renderer().map_err(refuse)?)?;
-        let mut returned = self.finish_saved_run(args, low, &lock);
+        let mut returned = self.finish_saved_run(verb, args, low, &lock);
         if is_terse {
             remove_unchanged_states(&mut returned.value);
         }

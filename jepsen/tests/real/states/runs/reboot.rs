@@ -19,8 +19,8 @@ const TREE: &str = "\
 before: {cmd.run: [name: 'echo ran >> $LAB/before']}
 line: {file.accumulated: [filename: /conf, text: early, require_in: [file: /conf]]}
 reboot: {system.reboot: [watch: [cmd: before]]}
-quiet: test.nop
-unneeded: {system.reboot: [watch: [test: quiet]]}
+quiet: {test.nop: [listen_in: [system: unneeded]]}
+unneeded: system.reboot
 /conf:
   file.managed:
     - source: salt://conf.jinja

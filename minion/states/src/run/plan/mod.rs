@@ -228,7 +228,15 @@ impl Engine {
     }
 
     /// Runs the rest of a run that was saved for a reboot. `low` holds all of the run's states.
-    pub(super) fn finish_saved_run(&self, args: &Args, low: Low, lock: &RunLock) -> FunctionOutput {
+    pub(super) fn finish_saved_run(
+        &self,
+        verb: &str,
+        args: &Args,
+        low: Low,
+        lock: &RunLock,
+    ) -> FunctionOutput {
+        self.note_selection(verb, args);
+
         // The saved run brings its own guard.
         let returned = self.apply_and_record(low, Some(lock), None);
         if let Some(id) = args.get("plan").and_then(|id| id.as_str()?.parse().ok()) {

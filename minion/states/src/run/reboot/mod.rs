@@ -289,24 +289,17 @@ impl Engine {
     fn count_reboot(&self) -> Result<u32, FunctionError> {
         let reboots = self.host.run_data::<Reboots>();
         let count = reboots.count.get() + 1;
-        if count > REBOOTS_MAX {
-            return Err(failed(format!(
-                "this run has already requested {REBOOTS_MAX} reboots; split it into several runs"
-            )));
+        let is_startup = reboots.is_startup.get();
+
+        let path = self.data_dir.join(STARTUP_REBOOT_FILE);
+        let now = self.host.context.clock.wall_unix_micros();
+        let last = std::fs::read_to_string(&path).ok().and_then(|text| text.parse::<u64>().ok());
+        let since_last = last.map(|last| Duration::from_micros(now.saturating_sub(last)));
+        if let Some(reason) = loop_refusal(count, since_last.filter(|_| is_startup)) {
+            return Err(failed(reason));
         }
 
-        if reboots.is_startup.get() {
-            let path = self.data_dir.join(STARTUP_REBOOT_FILE);
-            let now = self.host.context.clock.wall_unix_micros();
-            let last = std::fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
-            let interval = cast::micros(STARTUP_REBOOT_INTERVAL);
-            if last.is_some_and(|last: u64| now.saturating_sub(last) < interval) {
-                return Err(failed(
-                    "startup_states has already rebooted it within the last day; give the state a \
-                     condition, such as onlyif or onchanges",
-                ));
-            }
-
+        if is_startup {
             let dir = pending::open(&self.data_dir);
             dir.disk().replace(&path, now.to_string().as_bytes()).map_err(failed)?;
             reboots.is_startup.set(false);
@@ -388,4 +381,38 @@ fn no_reboot_comment(timeout: Duration) -> String {
         "The host did not reboot within {}; check its system log for what blocks the shutdown",
         human(timeout)
     )
+}
+
+/// Returns the reason why a run must not make its reboot number `count`, or `None` if it may.
+///
+/// For a run of `startup_states`, `since_last_startup` is the time since an earlier such run
+/// rebooted the host.
+fn loop_refusal(count: u32, since_last_startup: Option<Duration>) -> Option<String> {
+    if count > REBOOTS_MAX {
+        return Some(format!(
+            "this run has already requested {REBOOTS_MAX} reboots; split it into several runs"
+        ));
+    }
+
+    let reason = "startup_states has already rebooted it within the last day; give the state a \
+                  condition, such as onlyif or onchanges";
+    since_last_startup.filter(|since| *since < STARTUP_REBOOT_INTERVAL).map(|_| reason.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reboot_that_could_be_part_of_a_loop_is_refused() {
+        let refusal = |count, hours: Option<u64>| {
+            let since_last_startup = hours.map(|hours| Duration::from_secs(hours * 3600));
+            loop_refusal(count, since_last_startup).unwrap_or_default()
+        };
+
+        assert_eq!(refusal(10, None), "");
+        assert!(refusal(11, None).contains("reboots; split it into several runs"));
+        assert_eq!(refusal(1, Some(24)), "");
+        assert!(refusal(1, Some(23)).contains("startup_states has already rebooted it"));
+    }
 }
